@@ -88,6 +88,8 @@ pub struct Reply {
     /// The first column of each row. NULL is empty.
     pub rows: Vec<String>,
     pub error: Option<Notice>,
+    /// The bodies of the `ParameterStatus` messages.
+    pub parameters: Vec<Vec<u8>>,
 }
 
 pub struct Wire {
@@ -185,6 +187,23 @@ impl Wire {
         self.poll_read(&mut Context::from_waker(Waker::noop()), &mut Buffer::default()).is_ready()
     }
 
+    /// Sends no more. Returns a copy of the socket, on which the end of the other side can be awaited.
+    pub fn hang_up(&self) -> io::Result<std::net::TcpStream> {
+        let stream = match &self.socket {
+            Either::Left(stream) => stream,
+            Either::Right(stream) => stream.get_ref().0,
+        };
+        let copy = SockRef::from(stream).try_clone()?;
+        copy.shutdown(std::net::Shutdown::Write)?;
+        Ok(copy.into())
+    }
+
+    /// Sends no more, and discards what arrives until the other side has closed.
+    pub async fn linger(&mut self) -> io::Result<u64> {
+        self.socket.shutdown().await?;
+        tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await
+    }
+
     pub async fn fill(&mut self) -> io::Result<()> {
         poll_fn(|cx| read_into(&mut self.socket, cx, &mut self.input)).await
     }
@@ -215,6 +234,7 @@ impl Wire {
                     partial.rows.push(String::from_utf8_lossy(body.get(6..).unwrap_or_default()).into_owned())
                 }
                 (b'E', body) => partial.error = Some(Notice::decode(&body)),
+                (b'S', body) => partial.parameters.push(body),
                 (b'Z', _) => return Ok(std::mem::take(partial)),
                 _ => {}
             }

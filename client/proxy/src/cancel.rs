@@ -16,8 +16,8 @@ use tokio::sync::Notify;
 pub(crate) struct Cancels(Mutex<HashMap<CancelKey, Arc<Target>>>);
 
 #[derive(Default)]
-struct Target {
-    backend: Mutex<Option<(Arc<Instance>, CancelKey)>>,
+pub(crate) struct Target {
+    pub backend: Mutex<Option<(Arc<Instance>, CancelKey)>>,
     /// A request may be on its way to a backend. It is set under the lock of `backend`.
     is_sent: AtomicBool,
     is_requested: AtomicBool,
@@ -27,7 +27,7 @@ struct Target {
 /// A session's key, until this is dropped.
 pub(crate) struct Cancel {
     pub key: CancelKey,
-    target: Arc<Target>,
+    pub target: Arc<Target>,
     shared: Arc<Shared>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn handle(shared: &Shared, key: CancelKey, is_forwarded: bool) 
         target.is_requested.store(true, Ordering::Relaxed);
         target.requested.notify_one();
         if let Some((instance, key)) = backend {
-            send(instance.connect(&settings).await?, key, false).await?;
+            at_server(shared, &instance, key).await?;
         }
         return Ok(());
     }
@@ -97,6 +97,10 @@ pub(crate) async fn handle(shared: &Shared, key: CancelKey, is_forwarded: bool) 
         futures::future::join_all(requests).await;
     }
     Ok(())
+}
+
+pub(crate) async fn at_server(shared: &Shared, instance: &Instance, key: CancelKey) -> Result<(), Failure> {
+    send(instance.connect(&shared.settings()).await?, key, false).await
 }
 
 async fn send(mut wire: Wire, key: CancelKey, is_forwarded: bool) -> Result<(), Failure> {

@@ -23,6 +23,9 @@ pub const EXAMPLES: Examples = &[
     ("nodes", "[[nodes]] with address = \"10.1.0.10:7400\""),
     ("nodes.address", "\"10.1.0.10:7400\""),
     ("pool_size", "20"),
+    ("pool_sizes", "{ reports = 5 }"),
+    ("pool_server_limit", "80"),
+    ("pool_idle_timeout", "\"10m\""),
     ("access", "[[access]] with action = \"allow\" and roles = [\"app\"]"),
     ("access.action", "\"allow\""),
     ("groups", "[[groups]] with name = \"orders\" and strong = \":6432\""),
@@ -41,6 +44,8 @@ const DEFAULT_REGION_TIMEOUT: Duration = Duration::from_millis(300);
 /// Below this, one late heartbeat would move all sessions.
 const REGION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(3600);
 const DEFAULT_HOLD: Duration = Duration::from_secs(5);
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const POOL_SIZES: RangeInclusive<usize> = 1..=65_535;
 
 regent_daemon::config! {
     pub(crate) region: RegionName,
@@ -66,6 +71,13 @@ regent_daemon::config! {
     pub(crate) access: Vec<access::Rule>,
     /// Switches pooling on: the most connections of one role to one database on each server.
     pub(crate) pool_size: Option<usize>,
+    /// The same for single roles.
+    #[serde(default)]
+    pool_sizes: BTreeMap<String, usize>,
+    /// The most connections of all pools to one server.
+    pub(crate) pool_server_limit: Option<usize>,
+    #[serde(default, deserialize_with = "duration")]
+    pool_idle_timeout: Option<Duration>,
     /// Lets other machines connect without TLS.
     #[serde(default)]
     pub(crate) insecure: bool,
@@ -236,10 +248,23 @@ impl Config {
                 "expected letters, digits, hyphens, underscores and dots, like \"proxy-1\"",
             ),
             (
-                self.pool_size.is_some_and(|size| !(1..=65_535).contains(&size)),
+                self.pool_size.is_some_and(|size| !POOL_SIZES.contains(&size)),
                 "pool_size",
                 "expected 1 to 65535. For no pooling, leave it out",
             ),
+            (
+                self.pool_sizes.iter().any(|(role, size)| {
+                    !(1..=LONGEST_NAME).contains(&role.len()) || !POOL_SIZES.contains(size)
+                }),
+                "pool_sizes",
+                "expected names of roles with sizes from 1 to 65535, like { reports = 5 }",
+            ),
+            (
+                self.pool_server_limit.is_some_and(|limit| !POOL_SIZES.contains(&limit)),
+                "pool_server_limit",
+                "expected 1 to 65535. For what fits into max_connections, leave it out",
+            ),
+            (self.pool_idle_timeout() < Duration::from_secs(1), "pool_idle_timeout", "expected at least 1s"),
             (
                 !self.peers.iter().all(|peer| is_address(peer)),
                 "peers",
@@ -317,6 +342,19 @@ impl Config {
             Some(cert) => Some(("client_tls_cert", cert, self.client_tls_key.as_ref()?)),
             None => Some(("tls_cert", self.tls_cert.as_ref()?, self.tls_key.as_ref()?)),
         }
+    }
+
+    pub(crate) fn has_pools(&self) -> bool {
+        self.pool_size.is_some() || !self.pool_sizes.is_empty()
+    }
+
+    /// `None` if the role is not pooled.
+    pub(crate) fn pool_size_of(&self, role: &[u8]) -> Option<usize> {
+        str::from_utf8(role).ok().and_then(|role| self.pool_sizes.get(role)).copied().or(self.pool_size)
+    }
+
+    pub(crate) fn pool_idle_timeout(&self) -> Duration {
+        self.pool_idle_timeout.unwrap_or(DEFAULT_IDLE_TIMEOUT)
     }
 
     pub(crate) fn admits(&self, client: IpAddr) -> bool {

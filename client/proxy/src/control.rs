@@ -5,7 +5,7 @@ use crate::doubts::{self, Item};
 use crate::group::Group;
 use crate::health::{self, Reachability};
 use crate::moves::Moves;
-use crate::pool::{self, Pools};
+use crate::pool::{self, Endings, Limit, Pools};
 use crate::scram::Secret;
 use crate::union::Reserve;
 use crate::wire::{Failure, Reply, Wire};
@@ -57,6 +57,8 @@ pub(crate) struct Instance {
     pub observed: watch::Sender<()>,
     pub reserve: Reserve,
     pub pools: Pools,
+    pub limit: Arc<Limit>,
+    pub endings: Endings,
     offers_tls: AtomicBool,
     requests: Mutex<Option<mpsc::Sender<Request>>>,
 }
@@ -76,6 +78,8 @@ impl Instance {
             observed: watch::Sender::new(()),
             reserve: Reserve::default(),
             pools: Pools::default(),
+            limit: Arc::default(),
+            endings: Endings::default(),
             offers_tls: AtomicBool::new(true),
             requests: Mutex::default(),
         }
@@ -155,6 +159,8 @@ pub(crate) async fn run(group: Arc<Group>, instance: Arc<Instance>) {
         crate::hba::follow(&group, &instance),
         health::follow(&group, &instance),
         pool::keep(&group, &instance),
+        Limit::follow(&group, &instance),
+        Endings::follow(&group, &instance),
         stay_connected(&group, &instance)
     );
 }

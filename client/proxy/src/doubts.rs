@@ -34,6 +34,11 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// The gate terminates the backend that it is asked about. `since` is a recent position, so that it reads little WAL.
+    pub fn to_terminate(connection: u64, since: Position) -> Item {
+        Item { since, connection, answers: 1 }
+    }
+
     pub fn new(doubt: Doubt, link: &Link) -> Item {
         Item { since: doubt.since, connection: link.id, answers: doubt.answers + link.hidden_answers }
     }

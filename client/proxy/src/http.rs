@@ -171,9 +171,18 @@ impl ProxySite {
     }
 
     fn add_pools(&self, scrape: &mut Scrape) {
+        scrape.gauges(
+            "regent_proxy_pinned_sessions",
+            "Sessions that keep their server connection between transactions, by the reason.",
+            ["group", "pin"],
+            self.shared.listed.pins(&self.all_groups()),
+        );
         let mut pools = Vec::new();
+        let mut limits = Vec::new();
         for group in self.all_groups() {
             for instance in group.instances() {
+                let key = [group.name.as_str(), &instance.name].map(String::from);
+                limits.extend(instance.limit.most().map(|most| (key, most as f64)));
                 pools.extend(instance.pools.status().into_iter().map(|pool| {
                     (
                         [group.name.as_str(), &instance.name, &pool.role, &pool.database].map(String::from),
@@ -182,6 +191,8 @@ impl ProxySite {
                 }));
             }
         }
+        let help = "The most connections of all pools to a server.";
+        scrape.gauges("regent_proxy_pool_server_limit", help, ["group", "server"], limits);
         let series =
             |value: fn(&PoolStatus) -> f64| pools.iter().map(move |(key, pool)| (key.clone(), value(pool)));
         scrape.gauges(
@@ -238,6 +249,7 @@ impl ProxySite {
 fn group_status(group: &Group) -> Value {
     let instances = group.instances();
     let silent_peers = group.peers.silent();
+    let pinned = group.shared.listed.pinned(&group.name);
     // The upkeep of a pool reads the topology under the pool's lock.
     let pools: Vec<_> = instances.iter().map(|instance| instance.pools.status()).collect();
     let topology = group.topology();
@@ -254,12 +266,14 @@ fn group_status(group: &Group) -> Value {
             "problem": *instance.problem.locked(),
             "warnings": *instance.warnings.locked(),
             "pools": pools,
+            "pool_limit": instance.limit.most(),
         })
     });
     json!({
         "name": group.name,
         "primary": topology.ready().map(|name| &**name),
         "sessions": group.statistics.sessions(),
+        "pinned_sessions": pinned,
         "waiting_sessions": group.statistics.waiting.load(Relaxed),
         "silent_peers": silent_peers,
         "instances": instances.collect::<Vec<_>>(),

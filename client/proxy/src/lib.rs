@@ -17,6 +17,7 @@ mod health;
 mod http;
 mod login;
 mod moves;
+mod orders;
 mod peers;
 mod places;
 mod pool;
@@ -24,6 +25,7 @@ mod program;
 mod relay;
 mod router;
 mod samples;
+mod sessions;
 mod standing;
 mod statistics;
 mod takeover;
@@ -43,6 +45,7 @@ use regent_client::{Client, Tls};
 use regent_config::Problems;
 use regent_daemon::{MOST_HTTP_CONNECTIONS, Nodes, now};
 use regent_pgwire::{scram, wire};
+use regent_proto::api::{ProxyOrder, ProxySessions};
 use regent_proto::http::metrics::Durations;
 use regent_proto::scram::{ITERATIONS, Key, Verifier};
 use regent_proto::transport::warn_rarely;
@@ -54,6 +57,7 @@ use regent_proxy_core::union::Membership;
 use regent_proxy_core::{Tier, Time};
 use regent_runtime::high_water::HighWater;
 use regent_runtime::lock::Lock;
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -152,7 +156,9 @@ struct Shared {
     settings: Mutex<Arc<Settings>>,
     /// Toward nodes and visitors over HTTP.
     tls: Option<Tls>,
-    texts: Texts,
+    /// By role.
+    texts: Mutex<HashMap<Vec<u8>, Texts>>,
+    listed: sessions::Sessions,
     cancels: cancel::Cancels,
     classes: pool::Classes,
     decoy_seed: Key,
@@ -187,7 +193,8 @@ impl Shared {
         Shared {
             settings: Mutex::new(Arc::new(settings)),
             tls,
-            texts: Texts::default(),
+            texts: Mutex::default(),
+            listed: sessions::Sessions::default(),
             cancels: cancel::Cancels::default(),
             classes: pool::Classes::default(),
             decoy_seed: rand::random(),
@@ -211,6 +218,15 @@ impl Shared {
 
     fn settings(&self) -> Arc<Settings> {
         self.settings.locked().clone()
+    }
+
+    /// Each role has its own budget for the texts of prepared statements, so none can use up that of another.
+    fn texts(&self, role: &[u8]) -> Texts {
+        let mut texts = self.texts.locked();
+        if !texts.contains_key(role) {
+            texts.retain(|_, texts| texts.is_shared());
+        }
+        texts.entry(role.to_vec()).or_default().clone()
     }
 
     fn is_draining(&self) -> bool {
@@ -284,6 +300,7 @@ pub struct Proxy {
     site: Arc<ProxySite>,
     addresses: Vec<SocketAddr>,
     revocations: Vec<AbortOnDropHandle<()>>,
+    orders: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Proxy {
@@ -356,7 +373,8 @@ impl Proxy {
         let site = Arc::new(ProxySite { shared: shared.clone(), groups, unions });
         shared.spawn("latency samples", samples::send(shared.clone()));
         shared.spawn("certificates", shared.clone().follow_certificates());
-        Ok((Proxy { site, addresses, revocations: discovery::revocations(&shared) }, copies))
+        let orders = orders::follow(&site);
+        Ok((Proxy { site, addresses, revocations: discovery::revocations(&shared), orders }, copies))
     }
 
     /// Learns the instances from the nodes from now on.
@@ -389,6 +407,11 @@ impl Proxy {
         &self.addresses
     }
 
+    /// Lists or ends sessions in place of the nodes.
+    pub fn obey(&self, order: &ProxyOrder) -> Option<ProxySessions> {
+        self.site.obey(order)
+    }
+
     /// The content of `/status`.
     pub fn status(&self) -> serde_json::Value {
         self.site.status()
@@ -412,6 +435,7 @@ impl Proxy {
             group.changes.send_replace(());
         }
         self.revocations = discovery::revocations(shared);
+        self.orders = orders::follow(&self.site);
         Ok(())
     }
 
@@ -493,7 +517,14 @@ async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Grou
         let address = client.ip().to_canonical();
         let is_in_networks = shared.settings().config.admits(address);
         let Some(permit) = shared.places.take(is_in_networks).await else { continue };
-        let login = Login { group: group.clone(), seat, port, address, settings: shared.settings() };
+        let login = Login {
+            group: group.clone(),
+            seat,
+            port,
+            address,
+            client_port: client.port(),
+            settings: shared.settings(),
+        };
         let span = tracing::error_span!("session", %client, user = Empty, database = Empty, application_name = Empty);
         let login = Box::pin(shared.logins.track_future(login.run(stream).instrument(span)));
         let sessions = shared.sessions.clone();

@@ -22,7 +22,7 @@ use regent_proxy_core::notice::Notice;
 use regent_proxy_core::session::{Demand, Session};
 use regent_proxy_core::startup::{Greeting, LONGEST_NAME, Startup};
 use regent_proxy_core::topology::{Name, Topology};
-use regent_proxy_core::{Side, Tier, access};
+use regent_proxy_core::{Side, Tier, Time, access};
 use regent_runtime::lock::Lock;
 use std::io;
 use std::net::IpAddr;
@@ -52,6 +52,7 @@ pub(crate) struct Login {
     pub seat: Option<Seat>,
     pub port: Tier,
     pub address: IpAddr,
+    pub client_port: u16,
     pub settings: Arc<Settings>,
 }
 
@@ -88,9 +89,13 @@ impl Login {
             self.group.shared.throttle.locked().succeed(self.address, &role);
         }
         match outcome {
-            Ok(Some((session, router, cancel))) => {
-                Some(Visitor::Client(Box::new(Relay::new(client, session, router, cancel))))
-            }
+            Ok(Some((session, router, cancel))) => Some(Visitor::Client(Box::new(Relay::new(
+                client,
+                (self.address, self.client_port).into(),
+                session,
+                router,
+                cancel,
+            )))),
             Ok(None) => {
                 client.send(&scram::request(scram::OK, &[])).await.ok().map(|()| Visitor::Peer(client))
             }
@@ -207,6 +212,7 @@ impl Login {
             client.send(&negotiation).await?;
         }
         let hold = self.seat.as_ref().map_or_else(|| self.group.config().hold(), Seat::hold);
+        let asked = now();
         let standing = timeout(hold, self.find_standing(&startup)).await.map_err(|_| {
             if let Some(seat) = &self.seat {
                 return seat.unreachable();
@@ -219,9 +225,14 @@ impl Login {
             Some(verifier) => Some(self.authenticate(client, &startup, verifier).await?),
             None => None,
         };
-        let mut session =
-            Session::new(self.port, self.group.shared.texts.clone(), startup.mentions("regent.report"));
-        let mut router = Router::new(self.group.clone(), self.seat.clone(), self.account(startup, secret));
+        let mut session = Session::new(
+            self.port,
+            self.group.shared.texts(startup.user()),
+            startup.mentions("regent.report"),
+        );
+        let valid_at = (self.group.topology().primary() == Some(&standing.source)).then_some(asked);
+        let mut router =
+            Router::new(self.group.clone(), self.seat.clone(), self.account(startup, secret, valid_at));
         let admitted = self.admit(client, &mut router, &standing).await?;
         let key = match &admitted.class {
             Some(class) => {
@@ -234,6 +245,7 @@ impl Login {
         let cancel = Cancel::register(self.group.shared.clone(), key);
         if let Some(link) = router.links.iter_mut().flatten().next() {
             link.welcome.messages = Vec::new();
+            link.reported = Default::default();
             cancel.aim_at(Some(link));
             session.attach(link.side, link.id, link.gate);
             if link.welcome.method == Method::Relayed {
@@ -253,7 +265,8 @@ impl Login {
     ) -> Result<Arc<Admitted>, Failure> {
         let classes = &self.group.shared.classes;
         let is_known = router.account.secret.is_some() || self.can_be_trusted(standing);
-        router.pool_size = self.settings.config.pool_size.filter(|_| is_known);
+        router.pool_size =
+            self.settings.config.pool_size_of(router.account.startup.user()).filter(|_| is_known);
         let mut record = None;
         if router.pool_size.is_some() {
             let lock =
@@ -323,7 +336,7 @@ impl Login {
         Ok(side)
     }
 
-    fn account(&self, mut startup: Startup, secret: Option<Secret>) -> Account {
+    fn account(&self, mut startup: Startup, secret: Option<Secret>, valid_at: Option<Time>) -> Account {
         for (name, value) in KEEPALIVES {
             if !startup.mentions(name) {
                 startup.set(name, value);
@@ -340,6 +353,7 @@ impl Login {
             startup,
             port: self.port,
             secret,
+            valid_at,
             expects_scram,
             tier: Default::default(),
             defaults: Default::default(),
@@ -398,7 +412,8 @@ impl Login {
     }
 
     async fn standing(&self, startup: &Startup) -> Standing {
-        let sql = Standing::query(startup, self.port, self.settings.config.pool_size.is_some());
+        let sql =
+            Standing::query(startup, self.port, self.settings.config.pool_size_of(startup.user()).is_some());
         let mut avoided = Vec::new();
         loop {
             let source = verifier_source(&self.group.topology(), &avoided);

@@ -9,6 +9,7 @@ use crate::union::Seat;
 use crate::upstream::{Account, Link};
 use crate::wire::Failure;
 use regent_proxy_core::notice::{Notice, Severity};
+use regent_proxy_core::pool::Client;
 use regent_proxy_core::position::Position;
 use regent_proxy_core::reads::Preference;
 use regent_proxy_core::session::Demand;
@@ -16,7 +17,7 @@ use regent_proxy_core::topology::{Name, Phase, Topology};
 use regent_proxy_core::{Side, Tier, Time};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -69,7 +70,11 @@ pub(crate) struct Router {
     /// During a login whose connection is to join a pool: the size of that.
     pub pool_size: Option<usize>,
     /// Whether it was last waiting for a place in a pool.
-    pub is_queued: bool,
+    pub is_queued: Arc<AtomicBool>,
+    /// For a connection that only this session may use.
+    pub client: Option<Client>,
+    /// A used connection has failed the handover of this transaction.
+    pub needs_new_connection: bool,
     /// When the present transaction began. Zero during the login.
     pub began: Time,
     /// The last second in which its class has counted it as busy.
@@ -95,7 +100,9 @@ impl Router {
             links: [None, None],
             class: None,
             pool_size: None,
-            is_queued: false,
+            is_queued: Arc::default(),
+            client: None,
+            needs_new_connection: false,
             began: Time::ZERO,
             busy_second: None,
             ticket: None,
@@ -170,7 +177,7 @@ impl Router {
         let mut place = None;
         loop {
             changes.mark_unchanged();
-            self.is_queued = false;
+            self.is_queued.store(false, Ordering::Relaxed);
             self.return_unused();
             if let Some(choice) = self.choose(&want).await? {
                 match self.prepare(&choice, &want).await {
@@ -217,7 +224,9 @@ impl Router {
 
     /// The error for a transaction that has waited for `hold`.
     pub fn timed_out(&self, tier: Tier) -> Notice {
-        if self.is_queued && (tier == Tier::Eventual || self.group.topology().ready().is_some()) {
+        if self.is_queued.load(Ordering::Relaxed)
+            && (tier == Tier::Eventual || self.group.topology().ready().is_some())
+        {
             return self.pool_timeout();
         }
         let config = self.group.config();
@@ -358,7 +367,9 @@ impl Router {
                 place.is_dirty = true;
                 link.wire.send(want.handover).await?;
             }
-            Box::pin(link.query(FAIL_TRANSACTION)).await?;
+            let failed = Box::pin(link.query(FAIL_TRANSACTION)).await;
+            self.needs_new_connection |= failed.is_err();
+            failed?;
             *slot = Some(link);
         }
         Ok(is_ready)
@@ -413,7 +424,7 @@ impl Router {
     fn keep_if_usable(&self, mut link: Link, choice: &Choice) -> Option<Link> {
         let is_right = link.instance.name == choice.server
             && self.group.topology().is_current(&choice.server, link.opened);
-        if is_right && !link.wire.has_ended() {
+        if is_right && !link.has_ended() {
             return Some(link);
         }
         self.group.statistics.moved.fetch_add(1, Ordering::Relaxed);

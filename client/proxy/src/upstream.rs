@@ -3,13 +3,14 @@
 use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
-use crate::pool::Place;
+use crate::pool::{Endings, Place, Slot};
 use crate::scram::Secret;
 use crate::wire::{Failure, Reply, Wire};
 use regent_pgwire::login::{Method, Proof, Welcome, log_in};
 use regent_proxy_core::frame::message;
 use regent_proxy_core::notice::Notice;
-use regent_proxy_core::session::Gate;
+use regent_proxy_core::passwords::{Credential, Streak};
+use regent_proxy_core::session::{Gate, Reported};
 use regent_proxy_core::startup::Startup;
 use regent_proxy_core::{Side, Tier, Time};
 use std::io;
@@ -21,12 +22,16 @@ use std::time::Duration;
 
 /// How long a new connection waits for the end of the one whose place it takes.
 const FAREWELL: Duration = Duration::from_millis(20);
+/// The most bytes of a session's own settings that move with it.
+const LONGEST_SETTINGS: &str = "16777216";
 
 /// What opens a server connection for a client.
 pub(crate) struct Account {
     pub startup: Startup,
     pub port: Tier,
     pub secret: Option<Secret>,
+    /// When the primary had the verifier of that secret.
+    pub valid_at: Option<Time>,
     /// Whether the last login used SCRAM.
     pub expects_scram: AtomicBool,
     /// The tier at the first login. Later ones keep it, whatever `ALTER ROLE` has set since.
@@ -36,12 +41,21 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// For another client of the same class.
-    pub fn with(&self, startup: Startup, secret: Option<Secret>) -> Account {
+    pub fn credential(&self) -> Credential {
+        let password = match &self.secret {
+            Some(Secret::Keys(verifier, _)) => Some(verifier.stored_key),
+            _ => None,
+        };
+        Credential { password, valid_at: self.valid_at }
+    }
+
+    /// For another client of the same class, with the password of `proof`.
+    pub fn with(&self, startup: Startup, proof: &Account) -> Account {
         Account {
             startup,
             port: self.port,
-            secret,
+            secret: proof.secret.clone(),
+            valid_at: proof.valid_at,
             expects_scram: self.expects_scram.load(Relaxed).into(),
             tier: self.tier.clone(),
             defaults: self.defaults.clone(),
@@ -66,6 +80,26 @@ pub(crate) struct Link {
     pub side: Side,
     /// While it is on loan from a pool.
     pub place: Option<Place>,
+    /// While it is idle in a pool.
+    pub slot: Option<Slot>,
+    /// What the server has reported, and no session has seen.
+    pub reported: Reported,
+    /// The one that it has logged in with, as in [`Credential`].
+    pub password: Option<[u8; 32]>,
+    pub streak: Option<Arc<Streak>>,
+    /// Its backend must not outlive it, even without a pool.
+    pub must_end: bool,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if let Some(streak) = &self.streak {
+            streak.interrupt();
+        }
+        if self.place.is_some() || self.must_end {
+            Endings::add(self);
+        }
+    }
 }
 
 impl Link {
@@ -89,6 +123,7 @@ impl Link {
             startup.set("regent.session", format!("{id:016x}"));
             startup.set("regent.read_only", if side == Side::Reader { "on" } else { "off" });
             startup.set("regent_proxy.defaults", account.defaults.get().map_or("?", String::as_str));
+            startup.set("regent_proxy.longest_settings", LONGEST_SETTINGS);
             if place.is_some() {
                 startup.set("regent_proxy.offer", "on");
             }
@@ -141,6 +176,8 @@ impl Link {
             account.defaults.get_or_init(|| welcome.parameter("regent.defaults").to_owned());
         }
         let settings = welcome.parameter("regent.settings").to_owned();
+        let mut reported = Reported::default();
+        welcome.messages.iter().filter(|(tag, _)| *tag == b'S').for_each(|(_, body)| reported.note(body));
         Ok(Link {
             wire,
             id,
@@ -153,12 +190,34 @@ impl Link {
             side,
             place: place.filter(|_| !welcome.parameter("regent.pool").is_empty()),
             welcome,
+            slot: None,
+            reported,
+            password: account.credential().password,
+            streak: None,
+            must_end: false,
         })
     }
 
     pub async fn query(&mut self, sql: &str) -> Result<Reply, Failure> {
         self.hidden_answers += 1;
-        self.wire.query(sql).await
+        let reply = self.wire.query(sql).await?;
+        reply.parameters.iter().for_each(|body| self.reported.note(body));
+        Ok(reply)
+    }
+
+    /// For an idle connection.
+    pub fn has_ended(&mut self) -> bool {
+        let has_ended = self.wire.has_ended();
+        if let Some(streak) = self.streak.take_if(|_| has_ended) {
+            streak.interrupt();
+        }
+        has_ended
+    }
+
+    /// Before the proxy closes it.
+    fn leave_streak(&mut self) {
+        self.has_ended();
+        self.streak = None;
     }
 
     /// Gives this connection the session's settings. The answer is awaited, so nothing runs with a wrong role. A pooled
@@ -179,6 +238,7 @@ impl Link {
 
     /// Closes it, and gives the backend a moment to free its place on the server.
     pub async fn retire(mut self) {
+        self.leave_streak();
         let farewell = async { self.wire.send(&message(b'X', &[])).await.and(self.wire.fill().await) };
         let _ = tokio::time::timeout(FAREWELL, farewell).await;
     }
@@ -186,6 +246,7 @@ impl Link {
     /// Sends `Terminate` if that needs no waiting, so that the server logs no lost connection. No message may be half
     /// sent.
     pub fn close(mut self) {
+        self.leave_streak();
         drop(self.wire.write_some(&mut Context::from_waker(Waker::noop()), &message(b'X', &[])));
     }
 }

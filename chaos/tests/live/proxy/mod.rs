@@ -3,6 +3,7 @@
 mod drivers;
 mod failover;
 mod planned;
+mod sessions;
 
 use anyhow::{bail, ensure};
 use regent_chaos::cluster::proxy::Proxy;

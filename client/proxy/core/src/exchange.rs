@@ -338,6 +338,12 @@ impl Exchange {
         self.steps.push_back(Step::Displace(name.to_vec()));
     }
 
+    /// Unlike [`Exchange::displace`], it leaves the name free, so the next client need not close it again.
+    pub fn close_stale(&mut self, name: &[u8], to_server: &mut Buffer) {
+        to_server.push(&message(b'C', &[b"S", name, b"\0"]));
+        self.steps.push_back(Step::Hidden);
+    }
+
     /// `statements` are those of one message.
     fn deallocate(&mut self, statements: &[&[u8]], context: &mut Context<'_>) {
         let names: Vec<_> = deallocations(statements).collect();

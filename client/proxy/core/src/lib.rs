@@ -5,6 +5,7 @@
 //!   must be told when the server is lost.
 //! - [`access`], [`hba`] and [`throttle`] say who may log in, and how soon after a failure.
 //! - [`pool`] says who gets the next pooled connection, and [`logins`] how many are opened before a failover.
+//!   [`passwords`] keeps a session with a replaced password from them.
 //! - [`position`] compares WAL positions across timelines.
 //! - [`union`] chooses among the regions of a union, each of which has a topology.
 //!
@@ -22,6 +23,7 @@ pub mod hba;
 pub mod logins;
 mod mutant;
 pub mod notice;
+pub mod passwords;
 pub mod pool;
 pub mod position;
 pub mod reads;

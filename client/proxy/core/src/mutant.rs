@@ -56,6 +56,10 @@ pub(crate) enum Mutant {
     PinnedConnectionReturned,
     /// A former client's statement stands in for any other of its name.
     ForeignStatementKept,
+    /// A client keeps the reported parameters of its former connection.
+    OldParametersKept,
+    /// A session with a replaced password goes on after its role's backends were terminated.
+    TerminationIgnored,
 }
 
 #[cfg(test)]

@@ -124,6 +124,10 @@ impl Notice {
         )
     }
 
+    pub fn terminated() -> Notice {
+        Notice::error("57P01", "terminating connection due to administrator command", "").fatal()
+    }
+
     pub fn cancelled() -> Notice {
         Notice::error("57014", "canceling statement due to user request", "")
     }

@@ -32,6 +32,18 @@ pub fn ramp(starts: &[Time], round_trip: Duration, waits_for_standbys: bool) -> 
     delays.take_while(|delay| *delay <= LONGEST_RAMP).collect()
 }
 
+/// A session that has waited this long for room on a full server gets it from any pool.
+const LONGEST_CLAIM: Duration = Duration::from_secs(1);
+
+/// Whether a pool with `holder` connections to a full server gives one up for a pool with `claimant`. Each such change
+/// costs a login, so it only evens out the pools.
+pub fn must_yield(holder: usize, claimant: usize, waited: Duration) -> bool {
+    claimant == 0 || holder > claimant + 1 || waited > LONGEST_CLAIM
+}
+
+/// Tells sessions apart, as their handovers do.
+pub type Client = u64;
+
 /// Connections with the same key can serve the same sessions.
 pub type Key = u64;
 
@@ -55,14 +67,23 @@ pub enum Grant<C> {
 pub struct Waiter<W> {
     pub key: Key,
     pub need: Need,
+    pub client: Option<Client>,
     pub since: Time,
     pub session: W,
 }
 
 pub struct Idle<C> {
     pub key: Key,
+    /// The only session that may use it.
+    pub owner: Option<Client>,
     pub since: Time,
     pub connection: C,
+}
+
+impl<C> Idle<C> {
+    fn serves(&self, key: Key, client: Option<Client>) -> bool {
+        self.key == key && (self.owner.is_none() || self.owner == client)
+    }
 }
 
 pub struct Pool<C, W> {
@@ -108,12 +129,13 @@ impl<C, W> Pool<C, W> {
     }
 
     /// `None` if the session has to [wait](Pool::wait).
-    pub fn take(&mut self, key: Key, need: Need) -> Option<Grant<C>> {
+    pub fn take(&mut self, key: Key, need: Need, client: Option<Client>) -> Option<Grant<C>> {
         if !self.can_lend() {
             return None;
         }
+        let own = self.idle.iter().rposition(|idle| idle.owner.is_some() && idle.serves(key, client));
         if need != Need::New
-            && let Some(index) = self.idle.iter().rposition(|idle| idle.key == key)
+            && let Some(index) = own.or_else(|| self.idle.iter().rposition(|idle| idle.serves(key, client)))
         {
             return self.idle.remove(index).map(|idle| Grant::Use(idle.connection));
         }
@@ -131,9 +153,9 @@ impl<C, W> Pool<C, W> {
     }
 
     /// Gives a place back. Call [`Pool::serve`] next.
-    pub fn put(&mut self, key: Key, connection: Option<C>, now: Time) {
+    pub fn put(&mut self, key: Key, connection: Option<C>, owner: Option<Client>, now: Time) {
         match connection {
-            Some(connection) => self.idle.push_back(Idle { key, since: now, connection }),
+            Some(connection) => self.idle.push_back(Idle { key, owner, since: now, connection }),
             None => self.vacate(key),
         }
     }
@@ -150,11 +172,12 @@ impl<C, W> Pool<C, W> {
             let opener = self.waiters.iter().position(|waiter| waiter.need != Need::Existing);
             let latest = opener.map_or(Time::MAX, |index| self.waiters[index].since + TURN);
             let user = self.waiters.iter().take_while(|waiter| waiter.since <= latest).position(|waiter| {
-                waiter.need != Need::New && self.idle.iter().any(|idle| idle.key == waiter.key)
+                waiter.need != Need::New
+                    && self.idle.iter().any(|idle| idle.serves(waiter.key, waiter.client))
             });
             let waiter = self.waiters.remove(user.or(opener)?)?;
             if !is_gone(&waiter.session) {
-                return self.take(waiter.key, waiter.need).map(|grant| (waiter, grant));
+                return self.take(waiter.key, waiter.need, waiter.client).map(|grant| (waiter, grant));
             }
         }
         None

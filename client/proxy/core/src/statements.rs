@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-/// The memory for the texts of all sessions. A session with a text that did not fit cannot move.
+/// The memory for the texts of one role's sessions. A session with a text that did not fit cannot move.
 const MOST_BYTES: usize = 64 << 20;
 /// PostgreSQL tells statements apart by this many bytes of their names.
 const LONGEST_NAME: usize = 63;
+/// A statement that a pooled connection has not used for this many loans and executions does not pass to another client.
+const LONGEST_UNUSED: u64 = 2048;
 
-/// The texts of all sessions. Equal texts are stored once.
+/// The texts of one role's sessions. Equal texts are stored once.
 #[derive(Clone, Default)]
 pub struct Texts(Arc<Mutex<Store>>);
 
@@ -34,6 +36,11 @@ pub(crate) struct Text {
 }
 
 impl Texts {
+    /// Whether anything but this handle refers to them.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     fn store(&self) -> MutexGuard<'_, Store> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -114,9 +121,6 @@ impl Statement {
     }
 }
 
-/// A name that is in use on a pooled connection, and its statement if that is known.
-pub(crate) type Prepared = (Vec<u8>, Option<Statement>);
-
 /// A message that changes the prepared statements if it succeeds.
 pub(crate) enum Step {
     Parse(Vec<u8>, Statement),
@@ -146,26 +150,36 @@ impl Step {
     }
 }
 
-/// What a server has under a statement's name.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Presence {
-    Nothing,
-    Anything,
-    Statement,
+/// What a server connection has under a name.
+struct Slot {
+    /// `None` if it may be anything.
+    statement: Option<Statement>,
+    used: u64,
 }
 
-struct Entry {
-    statement: Statement,
-    presence: [Presence; 2],
+/// The statements of one server connection.
+#[derive(Default)]
+pub(crate) struct Prepared {
+    /// Only names that its session has too.
+    slots: BTreeMap<Vec<u8>, Slot>,
+    /// Statements that the server has and the client does not.
+    stale: Vec<Vec<u8>>,
+    /// Counts loans and executions.
+    clock: u64,
+    /// The version of the session that has left it.
+    version: Weak<()>,
 }
 
-/// The statements that the client believes it has.
+/// The statements that the client believes it has. Only `DEALLOCATE ALL` and a change of region visit them all.
 #[derive(Default)]
 pub(crate) struct Statements {
     pub texts: Texts,
-    entries: BTreeMap<Vec<u8>, Entry>,
-    /// For each side, statements that the server has and the client does not.
-    stale: [Vec<Vec<u8>>; 2],
+    entries: BTreeMap<Vec<u8>, Statement>,
+    /// How many of the named ones have no text.
+    textless: usize,
+    /// Replaced whenever a name loses its statement.
+    version: Arc<()>,
+    servers: [Prepared; 2],
 }
 
 impl Statements {
@@ -175,11 +189,11 @@ impl Statements {
 
     /// The statement, and whether this side lacks it.
     pub fn get(&self, name: &[u8], side: Option<Side>) -> Option<(&Statement, bool)> {
-        let entry = self.entries.get(name)?;
-        Some((
-            &entry.statement,
-            side.is_some_and(|side| entry.presence[side as usize] != Presence::Statement),
-        ))
+        let statement = self.entries.get(name)?;
+        let is_missing = side.is_some_and(|side| {
+            self.servers[side as usize].slots.get(name).is_none_or(|slot| slot.statement.is_none())
+        });
+        Some((statement, is_missing))
     }
 
     pub fn count(&self) -> usize {
@@ -187,42 +201,51 @@ impl Statements {
     }
 
     pub fn can_move(&self) -> bool {
-        self.entries.iter().all(|(name, entry)| name.is_empty() || entry.statement.text.is_some())
+        self.textless == 0
     }
 
     pub fn has_all_texts(&self) -> bool {
-        self.entries.values().all(|entry| entry.statement.text.is_some())
+        self.can_move() && self.entries.get(&b""[..]).is_none_or(|unnamed| unnamed.text.is_some())
+    }
+
+    pub fn note_use(&mut self, name: &[u8], side: Side) {
+        let server = &mut self.servers[side as usize];
+        server.clock += 1;
+        if let Some(slot) = server.slots.get_mut(name) {
+            slot.used = server.clock;
+        }
     }
 
     /// What stays on this side's connection, which the session leaves.
-    pub fn bequeath(&mut self, side: Side) -> Vec<Prepared> {
-        let mut left: Vec<Prepared> = self.take_stale(side).into_iter().map(|name| (name, None)).collect();
-        for (name, entry) in &mut self.entries {
-            let presence = std::mem::replace(&mut entry.presence[side as usize], Presence::Nothing);
-            if presence != Presence::Nothing && !name.is_empty() {
-                left.push((name.clone(), (presence == Presence::Statement).then(|| entry.statement.clone())));
-            }
-        }
+    pub fn bequeath(&mut self, side: Side) -> Prepared {
+        let mut left = std::mem::take(&mut self.servers[side as usize]);
+        left.slots.remove(&b""[..]);
+        left.version = Arc::downgrade(&self.version);
         left
     }
 
     /// Keeps those statements of a pooled connection that the client has too. The next exchange closes the others.
-    pub fn inherit(&mut self, side: Side, left: Vec<Prepared>) {
-        for (name, statement) in left {
-            match (self.entries.get_mut(&name), statement) {
-                (Some(entry), Some(other))
-                    if entry.statement.is_like(&other) || mutant::on(Mutant::ForeignStatementKept) =>
-                {
-                    entry.presence[side as usize] = Presence::Statement;
+    pub fn inherit(&mut self, side: Side, mut left: Prepared) {
+        left.clock += 1;
+        if left.version.as_ptr() != Arc::as_ptr(&self.version) {
+            left.slots.retain(|name, slot| {
+                let is_shared =
+                    self.entries.get(name).zip(slot.statement.as_ref()).is_some_and(|(own, other)| {
+                        own.is_like(other) || mutant::on(Mutant::ForeignStatementKept)
+                    });
+                let is_kept = is_shared && left.clock - slot.used <= LONGEST_UNUSED;
+                if !is_kept {
+                    left.stale.push(name.clone());
                 }
-                _ => self.stale[side as usize].push(name),
-            }
+                is_kept
+            });
         }
+        self.servers[side as usize] = left;
     }
 
     /// The server has deallocated a statement, and the proxy does not know which.
     pub fn distrust(&mut self, side: Side) {
-        self.mark_all(side, Presence::Anything);
+        self.servers[side as usize].slots.values_mut().for_each(|slot| slot.statement = None);
     }
 
     /// The client has been told of this step. `side` is `None` if the proxy has answered by itself.
@@ -230,17 +253,17 @@ impl Statements {
         match step {
             Step::Parse(name, statement) => {
                 self.remove(&name, side);
-                let presence = Side::BOTH
-                    .map(|one| if Some(one) == side { Presence::Statement } else { Presence::Nothing });
-                self.entries.insert(name, Entry { statement, presence });
+                self.textless += usize::from(!name.is_empty() && statement.text.is_none());
+                self.entries.insert(name.clone(), statement);
+                self.mark(&name, side, true);
             }
             Step::Close(name) | Step::Deallocate(name) => self.remove(&name, side),
             Step::DeallocateAll => {
                 let names: Vec<_> = self.entries.keys().filter(|name| !name.is_empty()).cloned().collect();
                 names.iter().for_each(|name| self.remove(name, side));
             }
-            Step::Restore(name) | Step::Describe(name, _) => self.mark(&name, side, Presence::Statement),
-            Step::Displace(name) => self.mark(&name, side, Presence::Anything),
+            Step::Restore(name) | Step::Describe(name, _) => self.mark(&name, side, true),
+            Step::Displace(name) => self.mark(&name, side, false),
             Step::Shown | Step::Hidden => {}
         }
     }
@@ -249,49 +272,54 @@ impl Statements {
     pub fn undo(&mut self, step: Step, side: Side) {
         match step {
             Step::Parse(name, _) | Step::Close(name) | Step::Deallocate(name) | Step::Displace(name) => {
-                self.mark(&name, Some(side), Presence::Nothing);
-                self.stale[side as usize].push(name);
+                let server = &mut self.servers[side as usize];
+                server.slots.remove(&name);
+                server.stale.push(name);
             }
-            Step::DeallocateAll => self.mark_all(side, Presence::Anything),
+            Step::DeallocateAll => self.distrust(side),
             Step::Restore(_) | Step::Describe(..) | Step::Shown | Step::Hidden => {}
         }
     }
 
     /// This side has no statements.
     pub fn forget(&mut self, side: Side) {
-        self.mark_all(side, Presence::Nothing);
-        self.stale[side as usize].clear();
+        self.servers[side as usize] = Prepared::default();
     }
 
     /// Any `Query`, also one of the proxy, destroys the unnamed statement.
     pub fn forget_unnamed(&mut self, side: Side) {
-        self.mark(b"", Some(side), Presence::Anything);
+        self.mark(b"", Some(side), false);
     }
 
     pub fn change_region(&mut self) {
-        self.entries.values_mut().for_each(|entry| entry.statement.oid_limit = FIRST_LOCAL_OID);
+        self.version = Arc::default();
+        self.entries.values_mut().for_each(|statement| statement.oid_limit = FIRST_LOCAL_OID);
     }
 
-    fn mark(&mut self, name: &[u8], side: Option<Side>, presence: Presence) {
-        if let (Some(entry), Some(side)) = (self.entries.get_mut(name), side) {
-            entry.presence[side as usize] = presence;
+    /// The server has the client's statement under this name, or else anything.
+    fn mark(&mut self, name: &[u8], side: Option<Side>, is_present: bool) {
+        if let (Some(statement), Some(side)) = (self.entries.get(name), side) {
+            let server = &mut self.servers[side as usize];
+            server.clock += 1;
+            let slot = Slot { statement: is_present.then(|| statement.clone()), used: server.clock };
+            server.slots.insert(name.to_vec(), slot);
         }
     }
 
-    fn mark_all(&mut self, side: Side, presence: Presence) {
-        self.entries.values_mut().for_each(|entry| entry.presence[side as usize] = presence);
-    }
-
     pub fn take_stale(&mut self, side: Side) -> Vec<Vec<u8>> {
-        std::mem::take(&mut self.stale[side as usize])
+        std::mem::take(&mut self.servers[side as usize].stale)
     }
 
     fn remove(&mut self, name: &[u8], side: Option<Side>) {
-        let Some(entry) = self.entries.remove(name) else { return };
+        let Some(statement) = self.entries.remove(name) else { return };
+        if !name.is_empty() {
+            self.textless -= usize::from(statement.text.is_none());
+            self.version = Arc::default();
+        }
         for other in Side::BOTH {
-            let stale = &mut self.stale[other as usize];
-            if Some(other) != side && entry.presence[other as usize] != Presence::Nothing {
-                stale.push(name.to_vec());
+            let server = &mut self.servers[other as usize];
+            if server.slots.remove(name).is_some() && Some(other) != side {
+                server.stale.push(name.to_vec());
             }
         }
     }

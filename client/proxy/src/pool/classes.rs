@@ -94,7 +94,7 @@ impl Classes {
             let key =
                 [scope.as_bytes(), reports.join(" ").as_bytes(), &traits(account, is_in_union)].join(&0);
             let mut classes = self.by_traits.locked();
-            let queue = &mut place.pool.0.locked().queue;
+            let queue = &mut place.pool.state.locked().queue;
             let class = classes.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
                 Arc::new(Class {
                     id: self.count.fetch_add(1, Ordering::Relaxed) + 1,
@@ -110,6 +110,9 @@ impl Classes {
             place.key = class.key(link.side);
             class
         });
+        if let Some((pool, key)) = link.place.as_ref().map(|place| (place.pool.clone(), place.key)) {
+            pool.state.locked().extend_streak(key, link);
+        }
         let until = now() + if standing.source == link.instance.name { MEMORY } else { SHORT_MEMORY };
         Admitted { stamp: standing.stamp.clone(), until, class, welcome: link.welcome.messages.clone() }
     }

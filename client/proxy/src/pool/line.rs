@@ -66,8 +66,8 @@ impl Line {
             let pool = primary.pools.of(&class.owner, class.size);
             let (answer, granted) = oneshot::channel();
             let key = class.key(Side::Primary);
-            let mut state = pool.0.locked();
-            state.queue.wait(Waiter { key, need: Need::Any, since: now(), session: answer });
+            let mut state = pool.state.locked();
+            state.queue.wait(Waiter { key, need: Need::Any, client: None, since: now(), session: answer });
             pool.serve(state);
             drop(session.send(Reservation { pool, granted }));
         }
@@ -78,7 +78,7 @@ impl Pool {
     /// A backend's first statement after a promotion rebuilds its caches. If all spares did that at once, the oldest
     /// transaction would finish with the youngest. Near the primary, the first few connections serve the whole line.
     fn ramp_up(self: Arc<Self>, delays: Vec<Duration>) {
-        let mut state = self.0.locked();
+        let mut state = self.state.locked();
         if !std::mem::take(&mut state.is_cold) {
             return;
         }
@@ -96,7 +96,7 @@ impl Pool {
     }
 
     fn limit_loans(self: &Arc<Self>, most: Option<usize>) {
-        let mut state = self.0.locked();
+        let mut state = self.state.locked();
         state.queue.most_lent = most;
         self.serve(state);
     }

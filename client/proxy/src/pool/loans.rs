@@ -10,7 +10,7 @@ use crate::wire::Failure;
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::Side;
 use regent_proxy_core::notice::Notice;
-use regent_proxy_core::pool::{Key, Need};
+use regent_proxy_core::pool::{Client, Key, Need};
 use regent_runtime::lock::Lock;
 use std::io;
 use std::sync::Arc;
@@ -26,14 +26,16 @@ const SLOW_LOGIN: Duration = Duration::from_secs(1);
 const LOGIN_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Router {
-    /// At the end of a login. The session's password is the newest of its class now.
+    /// At the end of a login.
     pub fn join(&mut self, class: &Arc<Class>) {
         self.pool_size = None;
         self.class = Some(class.clone());
         self.return_unused();
         let mut latest = class.account.locked();
-        self.account = Arc::new(latest.with(self.account.startup.clone(), self.account.secret.clone()));
-        *latest = self.account.clone();
+        self.account = Arc::new(latest.with(self.account.startup.clone(), &self.account));
+        if self.account.valid_at >= latest.valid_at {
+            *latest = self.account.clone();
+        }
     }
 
     /// Behind a gate that cannot pool, the connection has no place, and is the session's own.
@@ -45,53 +47,99 @@ impl Router {
     ) -> Result<Link, Failure> {
         let pool = instance.pools.of(&class.owner, class.size);
         let key = class.key(side);
-        let is_in_use = || pool.0.locked().queue.places().contains_key(&key);
+        let credential = self.account.credential();
+        let is_in_use = || pool.state.locked().queue.places().contains_key(&key);
         let second = self.began.as_secs();
         if side == Side::Primary && self.busy_second.replace(second) != Some(second) {
             class.busy.locked().add(now());
         }
-        let mut ticket = self.ticket.take().filter(|_| side == Side::Primary);
         loop {
-            self.is_queued = true;
-            let is_full = pool.0.locked().respites.get(&key).is_some_and(|until| now() < *until);
-            let (place, link) = if let Some(ticket) = ticket.take() {
-                let round_trip = self.group.topology().server(&instance.name).map(|server| server.round_trip);
-                let waits_for_standbys = self.group.waits_for_standbys.load(Relaxed);
-                self.group.line.queue_at(&instance, round_trip.unwrap_or_default(), waits_for_standbys);
-                let Some(taken) = Box::pin(ticket.redeem(&pool)).await else { continue };
-                taken
-            } else if is_full && is_in_use() {
-                let Ok(taken) = Box::pin(timeout(RESPITE, pool.take(key, Need::Existing))).await else {
-                    continue;
-                };
-                taken
-            } else {
-                pool.take(key, Need::Any).await
-            };
-            self.is_queued = false;
+            self.is_queued.store(true, Relaxed);
+            let Some((place, link)) = self.queue(&instance, &pool, key).await else { continue };
             if let Some(mut link) = link
                 && is_usable(&self.group, &mut link)
             {
-                link.place = Some(place);
-                return Ok(link);
+                if link.password == credential.password || pool.covers(key, credential) {
+                    self.is_queued.store(false, Relaxed);
+                    link.place = Some(place);
+                    return Ok(link);
+                }
+                Box::pin(link.retire()).await;
             }
-            let opening = self.open_pooled(class.clone(), instance.clone(), side, place);
-            let opened = tokio::select! {
-                biased;
-                opened = opening => opened.map_err(io::Error::other)?,
-                link = Box::pin(overtake_login(&self.group, &pool, key)) => Ok(link),
-            };
-            match opened {
+            match Box::pin(self.open_or_overtake(class, &instance, side, place)).await {
+                Ok(mut link) if link.password != credential.password && !pool.covers(key, credential) => {
+                    if let Some(remains) = link.place.as_mut().and_then(|place| place.remains.take()) {
+                        link.release(remains);
+                    }
+                }
+                // No connection of the pool would serve it either.
+                Err(Failure::Refused(error))
+                    if error.code == "28P01"
+                        && class.account.locked().credential().password != credential.password
+                        && !pool.covers(key, credential) =>
+                {
+                    return Err(error.into());
+                }
                 // Class 57 is a server that starts or stops.
                 Err(Failure::Refused(error)) if is_in_use() && !error.code.starts_with("57") => {
                     warn_rarely(format!(
                         "instance {} refuses a further pooled connection: {error}",
                         instance.name
                     ));
-                    pool.0.locked().respites.insert(key, now() + RESPITE);
+                    pool.state.locked().respites.insert(key, now() + RESPITE);
                 }
                 opened => return opened,
             }
+        }
+    }
+
+    /// `None` if the session has to queue again.
+    async fn queue(
+        &mut self,
+        instance: &Instance,
+        pool: &Arc<Pool>,
+        key: Key,
+    ) -> Option<(Place, Option<Link>)> {
+        if let Some(ticket) = self.ticket.take().filter(|_| Class::is_for_writes(key)) {
+            let round_trip = self.group.topology().server(&instance.name).map(|server| server.round_trip);
+            let waits_for_standbys = self.group.waits_for_standbys.load(Relaxed);
+            self.group.line.queue_at(instance, round_trip.unwrap_or_default(), waits_for_standbys);
+            return Box::pin(ticket.redeem(pool)).await;
+        }
+        let is_full = {
+            let state = pool.state.locked();
+            state.respites.get(&key).is_some_and(|until| now() < *until)
+                && state.queue.places().contains_key(&key)
+        };
+        if is_full {
+            return Box::pin(timeout(RESPITE, pool.take(key, Need::Existing, self.client))).await.ok();
+        }
+        Some(pool.take(key, if self.needs_new_connection { Need::New } else { Need::Any }, self.client).await)
+    }
+
+    /// Opens a connection in this place, unless another is returned first.
+    async fn open_or_overtake(
+        &mut self,
+        class: &Arc<Class>,
+        instance: &Arc<Instance>,
+        side: Side,
+        mut place: Place,
+    ) -> Result<Link, Failure> {
+        let pool = place.pool.clone();
+        let key = place.key;
+        let can_overtake = !self.needs_new_connection;
+        if place.slot.is_none() {
+            tokio::select! {
+                biased;
+                slot = instance.slot(&pool) => place.slot = Some(slot),
+                link = overtake(&self.group, &pool, key, self.client, Duration::ZERO), if can_overtake => return Ok(link),
+            }
+        }
+        self.is_queued.store(false, Relaxed);
+        tokio::select! {
+            biased;
+            opened = self.open_pooled(class.clone(), instance.clone(), side, place) => opened.map_err(io::Error::other)?,
+            link = overtake(&self.group, &pool, key, self.client, SLOW_LOGIN), if can_overtake => Ok(link),
         }
     }
 
@@ -133,9 +181,12 @@ impl Router {
     /// Waits for room for a login that the server has to check. `None` without pooling.
     pub async fn place_for_login(&mut self, instance: &Instance) -> Option<Place> {
         let pool = instance.pools.of(&owner(&self.account.startup), self.pool_size?);
-        self.is_queued = true;
-        let (place, _) = pool.take(UNKNOWN, Need::New).await;
-        self.is_queued = false;
+        self.is_queued.store(true, Relaxed);
+        let (mut place, _) = pool.take(UNKNOWN, Need::New, None).await;
+        if place.slot.is_none() {
+            place.slot = Some(instance.slot(&pool).await);
+        }
+        self.is_queued.store(false, Relaxed);
         Some(place)
     }
 
@@ -157,26 +208,38 @@ impl Router {
         let startup = &self.account.startup;
         let [role, database] = [startup.user(), startup.database()].map(String::from_utf8_lossy);
         let hold = humantime::format_duration(self.hold());
+        let is_full = self.group.instances().iter().any(|instance| instance.limit.is_reached());
+        let key = if is_full { "pool_size, and pool_server_limit or max_connections" } else { "pool_size" };
         let error = Notice::error(
             "57P03",
             format!("no pooled connection of role \"{role}\" to database \"{database}\" was free for {hold}"),
-            "Nothing was committed. Try again. Long transactions and pinned sessions keep their connections; end \
-             them, or raise the proxy's pool_size.",
+            &format!(
+                "Nothing was committed. Try again. Long transactions and pinned sessions keep their connections; \
+                 find them with `regent sessions list`, or raise the proxy's {key}."
+            ),
         );
-        warn_rarely(format!("{error}: look for long transactions and pinned sessions, or raise pool_size"));
+        warn_rarely(format!(
+            "{error}: look for long transactions and pins with `regent sessions list`, or raise {key}"
+        ));
         error
     }
 }
 
 fn is_usable(group: &Group, link: &mut Link) -> bool {
-    group.topology().is_current(&link.instance.name, link.opened) && !link.wire.has_ended()
+    group.topology().is_current(&link.instance.name, link.opened) && !link.has_ended()
 }
 
 /// A busy server can take seconds for a burst of logins, while the first of those connections are idle again.
-async fn overtake_login(group: &Group, pool: &Arc<Pool>, key: Key) -> Link {
-    sleep(SLOW_LOGIN).await;
+async fn overtake(
+    group: &Group,
+    pool: &Arc<Pool>,
+    key: Key,
+    client: Option<Client>,
+    delay: Duration,
+) -> Link {
+    sleep(delay).await;
     loop {
-        if let (place, Some(mut link)) = pool.take(key, Need::Existing).await
+        if let (place, Some(mut link)) = pool.take(key, Need::Existing, client).await
             && is_usable(group, &mut link)
         {
             link.place = Some(place);
@@ -197,10 +260,15 @@ impl Class {
         // The place may be that of a connection which has turned out to be closed.
         place.remains = Some(Default::default());
         let latest = self.account.locked().clone();
-        let account = latest.with(own.startup.clone(), latest.secret.clone());
+        let pool = place.pool.clone();
+        let key = place.key;
+        let is_outdated = own.valid_at.is_some()
+            && own.credential().password != latest.credential().password
+            && pool.covers(key, own.credential());
+        let account = latest.with(own.startup.clone(), if is_outdated { &latest } else { own });
         let opened = Link::open(group, instance, &account, side, None, Some(place)).await;
         latest.expects_scram.store(account.expects_scram.load(Relaxed), Relaxed);
-        let link = opened?;
+        let mut link = opened?;
         if link.place.is_some()
             && self.oids.as_ref().is_some_and(|oids| oids != link.welcome.parameter("regent.pool"))
         {
@@ -209,6 +277,9 @@ impl Class {
                 "Its role or database was replaced, or its default role was revoked.",
             )
             .into());
+        }
+        if link.place.is_some() {
+            pool.state.locked().extend_streak(key, &mut link);
         }
         Ok(link)
     }

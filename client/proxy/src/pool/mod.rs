@@ -1,24 +1,29 @@
 //! The pools of one server, one for each role and database.
 
 mod classes;
+mod endings;
+mod limit;
 mod line;
 mod loans;
 mod spares;
 
 pub(crate) use classes::{Admitted, Class, Classes, replayed_application};
+pub(crate) use endings::Endings;
+pub(crate) use limit::{Limit, Slot};
 pub(crate) use line::{Line, Ticket};
 pub(crate) use spares::keep;
 
 use crate::now;
 use crate::upstream::Link;
 use regent_proxy_core::Time;
-use regent_proxy_core::pool::{self, Grant, Idle, Key, Need, TURN, Waiter};
+use regent_proxy_core::passwords::{Credential, Streak};
+use regent_proxy_core::pool::{self, Client, Grant, Idle, Key, Need, TURN, Waiter};
 use regent_proxy_core::session::Remains;
 use regent_proxy_core::startup::Startup;
 use regent_runtime::lock::Lock;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -35,12 +40,17 @@ type Answer = oneshot::Sender<(Place, Grant<Parked>)>;
 #[derive(Default)]
 pub(crate) struct Pools(Mutex<BTreeMap<Owner, Arc<Pool>>>);
 
-pub(crate) struct Pool(Mutex<State>);
+pub(crate) struct Pool {
+    state: Mutex<State>,
+    /// See [`Slot`].
+    tally: Arc<()>,
+}
 
 struct State {
     queue: pool::Pool<Parked, Answer>,
     /// Until when no connection with a key is opened, because the server has refused one.
     respites: BTreeMap<Key, Time>,
+    streaks: BTreeMap<Key, Weak<Streak>>,
     /// It has got spares since a line last queued at it.
     is_cold: bool,
     waits: u64,
@@ -56,6 +66,8 @@ pub(crate) struct Place {
     pub remains: Option<Remains>,
     /// The connection is in a transaction of the proxy's.
     pub is_dirty: bool,
+    /// `None` until the server has room for the connection.
+    slot: Option<Slot>,
     returned: Option<Parked>,
 }
 
@@ -83,11 +95,15 @@ impl Pools {
             let state = State {
                 queue: pool::Pool::new(size),
                 respites: BTreeMap::new(),
+                streaks: BTreeMap::new(),
                 is_cold: false,
                 waits: 0,
                 waited: Duration::ZERO,
             };
-            pools.entry(owner.clone()).or_insert(Arc::new(Pool(Mutex::new(state)))).clone()
+            pools
+                .entry(owner.clone())
+                .or_insert(Arc::new(Pool { state: Mutex::new(state), tally: Arc::default() }))
+                .clone()
         })
     }
 
@@ -97,7 +113,7 @@ impl Pools {
 
     /// Closes one idle connection that matches. Returns whether there was one.
     fn close_one(&self, mut matches: impl FnMut(&mut Idle<Parked>) -> bool) -> bool {
-        let parked = self.all().iter().find_map(|pool| pool.0.locked().queue.evict(&mut matches));
+        let parked = self.all().iter().find_map(|pool| pool.state.locked().queue.evict(&mut matches));
         parked.map(|parked| parked.0.close()).is_some()
     }
 
@@ -113,12 +129,18 @@ impl Pools {
     }
 
     /// Follows a new size, and removes what is of no more use.
-    fn tidy(&self, size: Option<usize>, mut is_stale: impl FnMut(&mut Idle<Parked>) -> bool) {
-        for pool in self.all() {
-            let mut state = pool.0.locked();
+    fn tidy(
+        &self,
+        size: impl Fn(&[u8]) -> Option<usize>,
+        mut is_stale: impl FnMut(&mut Idle<Parked>) -> bool,
+    ) {
+        let pools = self.0.locked().clone();
+        for ([role, _], pool) in pools {
+            let mut state = pool.state.locked();
             state.respites.retain(|_, until| now() < *until);
+            state.streaks.retain(|_, streak| streak.strong_count() > 0);
             let queue = &mut state.queue;
-            queue.size = size.unwrap_or(queue.size);
+            queue.size = size(&role).unwrap_or(queue.size);
             queue.forget_waiters(Answer::is_closed);
             while let is_over = queue.open() > queue.size
                 && let Some(parked) = queue.evict(|idle| is_over || is_stale(idle))
@@ -127,13 +149,13 @@ impl Pools {
             }
             pool.serve(state);
         }
-        self.0.locked().retain(|_, pool| Arc::strong_count(pool) > 1 || pool.0.locked().queue.open() > 0);
+        self.0.locked().retain(|_, pool| Arc::strong_count(pool) > 1 || pool.state.locked().queue.open() > 0);
     }
 
     pub fn status(&self) -> Vec<PoolStatus> {
         let pools = self.0.locked();
         let all = pools.iter().map(|([role, database], pool)| {
-            let State { queue, waits, waited, .. } = &*pool.0.locked();
+            let State { queue, waits, waited, .. } = &*pool.state.locked();
             PoolStatus {
                 role: String::from_utf8_lossy(role).into_owned(),
                 database: String::from_utf8_lossy(database).into_owned(),
@@ -153,7 +175,27 @@ impl Pools {
     }
 }
 
+impl State {
+    /// Adds a new connection to the streak of its class.
+    fn extend_streak(&mut self, key: Key, link: &mut Link) {
+        let present = self.streaks.get(&key).and_then(Weak::upgrade).filter(|streak| !streak.is_broken());
+        let streak = present.unwrap_or_else(|| Arc::new(Streak::new(link.password, link.established)));
+        self.streaks.insert(key, Arc::downgrade(&streak));
+        link.streak = Some(streak);
+    }
+}
+
 impl Pool {
+    /// Whether a session may use connections that have logged in with another password than its own.
+    fn covers(self: &Arc<Self>, key: Key, credential: Credential) -> bool {
+        let mut state = self.state.locked();
+        while state.queue.evict(|idle| idle.connection.0.has_ended()).is_some() {}
+        let is_covered =
+            state.streaks.get(&key).and_then(Weak::upgrade).is_some_and(|streak| streak.covers(credential));
+        self.serve(state);
+        is_covered
+    }
+
     fn place(self: &Arc<Self>, key: Key, since: Time) -> Place {
         Place {
             pool: self.clone(),
@@ -161,20 +203,21 @@ impl Pool {
             since,
             remains: Some(Remains::default()),
             is_dirty: false,
+            slot: None,
             returned: None,
         }
     }
 
     /// Waits for a place. Without a connection, the caller opens one.
-    async fn take(self: &Arc<Self>, key: Key, need: Need) -> (Place, Option<Link>) {
+    async fn take(self: &Arc<Self>, key: Key, need: Need, client: Option<Client>) -> (Place, Option<Link>) {
         let (place, grant) = loop {
             let answer = {
-                let queue = &mut self.0.locked().queue;
-                if let Some(grant) = queue.take(key, need) {
+                let queue = &mut self.state.locked().queue;
+                if let Some(grant) = queue.take(key, need, client) {
                     break (self.place(key, now()), grant);
                 }
                 let (session, answer) = oneshot::channel();
-                queue.wait(Waiter { key, need, since: now(), session });
+                queue.wait(Waiter { key, need, client, since: now(), session });
                 answer
             };
             if let Ok(granted) = answer.await {
@@ -192,7 +235,7 @@ impl Pool {
             // A place that nobody receives is dropped, which takes the lock.
             drop(state);
             drop(waiter.session.send((self.place(waiter.key, now), grant)));
-            state = self.0.locked();
+            state = self.state.locked();
         }
     }
 }
@@ -200,11 +243,15 @@ impl Pool {
 impl Place {
     async fn accept(mut self, grant: Grant<Parked>) -> (Place, Option<Link>) {
         match grant {
-            Grant::Use(parked) => {
+            Grant::Use(mut parked) => {
+                self.slot = parked.0.slot.take();
                 self.remains = Some(parked.1);
                 return (self, Some(parked.0));
             }
-            Grant::Open(Some(replaced)) => Box::pin(replaced.0.retire()).await,
+            Grant::Open(Some(mut replaced)) => {
+                self.slot = replaced.0.slot.take();
+                Box::pin(replaced.0.retire()).await;
+            }
             Grant::Open(None) => {}
         }
         (self, None)
@@ -212,19 +259,24 @@ impl Place {
 
     /// Whether the session has had its turn, and others wait.
     pub fn is_wanted(&self) -> bool {
-        now() > self.since + TURN && !self.pool.0.locked().queue.waiters().is_empty()
+        now() > self.since + TURN
+            && (self.slot.as_ref().is_some_and(Slot::is_claimed)
+                || !self.pool.state.locked().queue.waiters().is_empty())
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut state = self.pool.0.locked();
+        self.slot = None;
+        self.returned = self.returned.take().and_then(Limit::offer);
+        let mut state = self.pool.state.locked();
         if state.queue.open() > state.queue.size
             && let Some(parked) = self.returned.take()
         {
             parked.0.close();
         }
-        state.queue.put(self.key, self.returned.take(), now());
+        let owner = self.returned.as_ref().and_then(|parked| parked.1.owner());
+        state.queue.put(self.key, self.returned.take(), owner, now());
         self.pool.serve(state);
     }
 }
@@ -238,7 +290,10 @@ impl Link {
             return self.close();
         }
         match self.place.take() {
-            Some(mut place) => drop(place.returned.replace(Box::new((self, remains)))),
+            Some(mut place) => {
+                self.slot = place.slot.take();
+                place.returned = Some(Box::new((self, remains)));
+            }
             None => self.close(),
         }
     }

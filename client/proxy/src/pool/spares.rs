@@ -1,5 +1,6 @@
 //! The upkeep of one server's pools, and the spare connections on the failover candidates.
 
+use super::limit::{CAPACITY, LESS_SESSIONS};
 use super::{Class, Owner, Place};
 use crate::control::{Instance, PATIENCE};
 use crate::group::Group;
@@ -18,18 +19,12 @@ use tokio::time::{sleep, timeout};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Between checks of a standby's free places while it needs no further spare.
 const RECHECK: Duration = Duration::from_secs(2);
-const LONGEST_IDLE: Duration = Duration::from_secs(600);
 /// The most spares that are opened in one interval.
 const STEP: usize = 16;
 /// Between the starts of their logins, so that the candidate's replay keeps a CPU.
 const SPACING: Duration = Duration::from_millis(15);
 /// After the candidate has refused one.
 const RETRY: Duration = Duration::from_secs(10);
-/// The free places beyond a tenth, which is left to readers.
-const ROOM: &str = "SELECT pg_catalog.current_setting('max_connections')::int * 9 / 10 \
-    - pg_catalog.current_setting('superuser_reserved_connections')::int \
-    - coalesce(pg_catalog.current_setting('reserved_connections', true)::int, 0) - pg_catalog.count(*) \
-    FROM pg_catalog.pg_stat_get_activity(NULL) WHERE datid IS NOT NULL";
 
 /// Closes the idle connections when the instance is no longer watched.
 struct Closer<'a>(&'a Instance);
@@ -47,13 +42,19 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
     loop {
         sleep(INTERVAL).await;
         let is_draining = group.shared.is_draining();
-        instance.pools.tidy(group.shared.settings().config.pool_size, |idle| {
-            let link = &mut idle.connection.0;
-            is_draining
-                || now() > idle.since + LONGEST_IDLE
-                || link.wire.has_ended()
-                || !group.topology().is_current(&instance.name, link.opened)
-        });
+        let settings = group.shared.settings();
+        let config = &settings.config;
+        instance.pools.tidy(
+            |role| config.pool_size_of(role),
+            |idle| {
+                let (link, remains) = &mut *idle.connection;
+                is_draining
+                    || now().saturating_sub(idle.since) > config.pool_idle_timeout()
+                    || remains.is_orphaned()
+                    || link.has_ended()
+                    || !group.topology().is_current(&instance.name, link.opened)
+            },
+        );
         let classes = group.shared.classes.sweep();
         // A failover needs the candidate for itself.
         let primary = group.ready_instance().filter(|primary| primary.name != instance.name);
@@ -112,7 +113,8 @@ fn label([role, database]: &Owner) -> String {
         .concat()
 }
 
-/// After [`ROOM`], a row for each pool under a connection limit: its [`label`], and all free places but one. A standby
+/// The free places beyond a tenth, which is left to readers.
+/// Then a row for each pool under a connection limit: its [`label`], and all free places but one. A standby
 /// whose sessions fill such a limit is a worse candidate.
 fn room_query(classes: &[Arc<Class>]) -> String {
     let owners: BTreeSet<_> = classes.iter().map(|class| &class.owner).collect();
@@ -122,7 +124,7 @@ fn room_query(classes: &[Arc<Class>]) -> String {
         .collect();
     let sessions = "SELECT pg_catalog.count(*) + 1 FROM pg_catalog.pg_stat_get_activity(NULL)";
     format!(
-        "{ROOM}; SELECT column1 || least(nullif(rolconnlimit, -1) - ({sessions} WHERE usesysid = r.oid), \
+        "{CAPACITY} {LESS_SESSIONS}; SELECT column1 || least(nullif(rolconnlimit, -1) - ({sessions} WHERE usesysid = r.oid), \
          nullif(datconnlimit, -1) - ({sessions} WHERE datid = d.oid)) FROM (VALUES {}) AS pool \
          JOIN pg_catalog.pg_roles r ON pg_catalog.namesend(rolname) = column2 \
          JOIN pg_catalog.pg_database d ON pg_catalog.namesend(datname) = column3 WHERE rolconnlimit >= 0 OR datconnlimit >= 0",
@@ -134,7 +136,7 @@ fn room_query(classes: &[Arc<Class>]) -> String {
 fn demand(class: &Class, primary: &Instance) -> usize {
     let pool = primary.pools.0.locked().get(&class.owner).cloned();
     let present =
-        pool.and_then(|pool| pool.0.locked().queue.places().get(&class.key(Side::Primary)).copied());
+        pool.and_then(|pool| pool.state.locked().queue.places().get(&class.key(Side::Primary)).copied());
     present.map_or(0, |present| present.max(class.busy.locked().count(now())))
 }
 
@@ -145,11 +147,15 @@ fn place_for_spare(class: &Class, own: usize, total: usize, candidate: &Instance
     }
     let key = class.key(Side::Primary);
     let pool = candidate.pools.of(&class.owner, class.size);
-    let queue = &mut pool.0.locked().queue;
+    let slot = candidate.limit.take(&pool)?;
+    let queue = &mut pool.state.locked().queue;
     if queue.open() >= queue.size || queue.places().get(&key) >= Some(&spares(own, total, queue.size)) {
         return None;
     }
-    queue.take(key, Need::New).map(|_| pool.place(key, now()))
+    queue.take(key, Need::New, None)?;
+    let mut place = pool.place(key, now());
+    place.slot = Some(slot);
+    Some(place)
 }
 
 /// Returns false if the candidate does not give it.
@@ -164,7 +170,7 @@ async fn open_spare(
     if group.topology().ready().is_none() {
         return true;
     }
-    place.pool.0.locked().is_cold = true;
+    place.pool.state.locked().is_cold = true;
     let account = class.account.locked().clone();
     let opening = class.open(group, instance.clone(), &account, Side::Primary, place);
     let Ok(Ok(link)) = timeout(PATIENCE, opening).await else { return false };

@@ -1,5 +1,6 @@
 //! The loop of a session: it moves bytes between the sockets and the core's [`Session`], and routes transactions.
 
+mod ending;
 mod recovery;
 
 use crate::cancel::Cancel;
@@ -9,28 +10,29 @@ use crate::group::Group;
 use crate::now;
 use crate::pool::Place;
 use crate::router::{PAUSE, Router, Want};
+use crate::sessions::Listing;
 use crate::statistics::{Destination, Presence, count};
 use crate::wire::{Failure, Wire};
 use futures::StreamExt;
 use regent_proxy_core::frame::LONGEST_KEPT;
 use regent_proxy_core::notice::{Notice, Severity};
-use regent_proxy_core::session::{Admission, Demand, Event, Next, Refusal, Session};
+use regent_proxy_core::pool::TURN;
+use regent_proxy_core::session::{Activity, Admission, Demand, Event, Next, Refusal, Session};
 use regent_proxy_core::topology::Name;
 use regent_proxy_core::{Side, Tier, Time};
+use regent_runtime::lock::Lock;
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::pin;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep};
 use tokio_stream::wrappers::WatchStream;
 use tracing::{Instrument, Span};
 
-/// The time for the last bytes of a session.
-const FAREWELL: Duration = Duration::from_secs(2);
 /// A client that sends more than this while it waits has not left, and is not read further.
 const READ_AHEAD: usize = 1 << 10;
 
@@ -64,6 +66,9 @@ pub(crate) struct Relay {
     cancel: Cancel,
     group: Arc<Group>,
     presence: Presence,
+    listing: Listing,
+    /// Runs while the client is idle without a `Sync`.
+    pause: Option<Pin<Box<Sleep>>>,
     changes: WatchStream<()>,
     attempt: Attempt,
     may_repeat: bool,
@@ -76,7 +81,13 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    pub fn new(client: Wire, session: Session, mut router: Router, cancel: Cancel) -> Relay {
+    pub fn new(
+        client: Wire,
+        address: SocketAddr,
+        session: Session,
+        mut router: Router,
+        cancel: Cancel,
+    ) -> Relay {
         // The login has asked the peers before the first request arrived.
         router.shown = None;
         let group = router.group.clone();
@@ -84,6 +95,8 @@ impl Relay {
         let attempt = Attempt::default();
         Relay {
             presence: Presence::new(group.clone(), router.account.port),
+            listing: Listing::new(&router, &cancel, address),
+            pause: None,
             client,
             session,
             router,
@@ -96,27 +109,6 @@ impl Relay {
             unconfirmed: None,
             span: Span::current(),
         }
-    }
-
-    pub async fn run(&mut self) {
-        let served = self.serve().await;
-        match Box::pin(self.confirm_absence()).await.and(served) {
-            Ok(()) => {}
-            Err(Failure::Io(error)) => tracing::debug!(parent: &self.span, "the client has left: {error}"),
-            Err(Failure::Refused(error)) => {
-                if !self.group.shared.is_draining() {
-                    tracing::info!(parent: &self.span, "session ended: {error}");
-                }
-                self.session.end(&error.fatal());
-            }
-        }
-        self.publish();
-        self.router.return_unused();
-        if self.session.is_idle() {
-            self.router.links.iter_mut().filter_map(Option::take).for_each(crate::upstream::Link::close);
-        }
-        self.router.links = [None, None];
-        let _ = timeout(FAREWELL, self.client.send(self.session.output())).await;
     }
 
     async fn serve(&mut self) -> Result<(), Failure> {
@@ -172,10 +164,25 @@ impl Relay {
             if !self.session.has_work_in_flight() {
                 self.router.ticket = None;
             }
+            if self.has_paused(cx) {
+                self.session.close_exchange();
+                continue;
+            }
+            self.listing.update(self.session.activity(), &self.session);
             if let Some(task) = ready!(self.read(cx))? {
                 return Poll::Ready(Ok(task));
             }
         }
+    }
+
+    /// Whether the session has kept a pooled connection for long enough. Most clients execute what they have prepared.
+    fn has_paused(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_idle = self.session.is_idle_without_sync()
+            && self.router.link(self.session.side()).is_some_and(|link| link.place.is_some());
+        if !is_idle {
+            self.pause = None;
+        }
+        is_idle && self.pause.get_or_insert_with(|| Box::pin(sleep(TURN))).as_mut().poll(cx).is_ready()
     }
 
     fn needs_confirmation(&self) -> bool {
@@ -344,6 +351,7 @@ impl Relay {
         if !std::mem::take(&mut self.attempt.is_returned) {
             self.attempt = Attempt::default();
             self.router.began = now();
+            self.router.needs_new_connection = false;
             self.cancel.take();
         }
     }
@@ -356,6 +364,8 @@ impl Relay {
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
         let began = now();
         self.begin_attempt();
+        self.listing.update(Activity::Waiting, &self.session);
+        self.router.client = Some(self.session.client());
         let mut deadline = began + self.router.hold();
         if self.attempt.refusal.is_some() {
             deadline = *self.attempt.deadline.get_or_insert(deadline);
@@ -439,6 +449,7 @@ impl Relay {
         if !Arc::ptr_eq(&self.group, &self.router.group) {
             self.session.change_region()?;
             self.group = self.router.group.clone();
+            self.listing.record.state.locked().group = self.group.name.clone();
             self.presence = Presence::new(self.group.clone(), self.router.account.port);
             self.changes = WatchStream::new(self.group.changes.subscribe());
         }
@@ -460,6 +471,7 @@ impl Relay {
             Some(remains) => self.session.borrow(side, link.id, remains),
             None => self.session.attach(side, link.id, link.gate),
         }
+        self.session.take_reported(std::mem::take(&mut link.reported));
         self.cancel.aim_at(Some(link));
         let topology = self.group.topology();
         let destination = match topology.roster().members.get(&link.instance.name) {

@@ -10,7 +10,7 @@ use crate::statistics::count;
 use crate::wire::Failure;
 use regent_proxy_core::Side;
 use regent_proxy_core::notice::Notice;
-use regent_proxy_core::session::Outcome;
+use regent_proxy_core::session::{Activity, Outcome};
 use regent_proxy_core::topology::Role;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -45,10 +45,15 @@ impl Relay {
     pub(super) async fn recover(&mut self, error: Option<Box<Notice>>) -> Result<(), Failure> {
         self.confirm_absence().await?;
         let Some(side) = self.session.side() else { return Ok(()) };
-        let Some(link) = self.router.links[side as usize].take() else { return Ok(()) };
+        let Some(mut link) = self.router.links[side as usize].take() else { return Ok(()) };
+        // The backend is ending or out of reach. If it may have committed, the question about that terminates it.
+        link.place = None;
+        self.listing.update(Activity::Waiting, &self.session);
+        self.router.is_queued.store(false, Relaxed);
         self.cancel.aim_at(None);
         let had_work = self.session.has_work_in_flight();
         let has_started = !self.session.has_failed_handover();
+        self.router.needs_new_connection = !has_started;
         if side == Side::Primary && !self.session.is_idle() && self.session.pins().is_none() {
             self.router.anticipate(Some(&self.session.reports().settings));
             self.router.anticipate_move();

@@ -21,6 +21,7 @@ mod reads;
 mod regression;
 mod rules;
 mod samples;
+mod sharing;
 mod takeover;
 mod union;
 

@@ -89,6 +89,9 @@ impl Session {
         if self.handover.stage == Stage::Sent {
             return self.take_handover(frame);
         }
+        if self.handover.stage == Stage::Closing && frame.rest == 0 && self.take_closing(frame) {
+            return None;
+        }
         let body = frame.body();
         if frame.rest > 0 {
             self.server_rest = frame.rest;
@@ -278,7 +281,7 @@ impl Session {
                 self.pass_error(&error);
             } else if is_alone && is_allowed && exchange.copy.is_some() {
                 self.drop_held();
-                self.parameters.settle();
+                self.keep_parameters();
                 self.take_back();
                 return Some(Event::Refused(refusal));
             } else {

@@ -1,19 +1,57 @@
 //! A session borrows a pooled connection, and gives it back. `docs/internals/pooling.md` has the argument.
 
 use super::requests::Mode;
-use super::{Connection, Event, Gate, Session, Transaction};
+use super::{Connection, Event, Gate, Reported, Session, Transaction};
 use crate::Side;
-use crate::frame::{Frame, message, two_strings};
+use crate::frame::{Frame, field, message, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::notice::Notice;
+use crate::pool::Client;
 use crate::statements::Prepared;
+use std::sync::{Arc, Weak};
 
 /// What a pooled connection keeps between two sessions.
 #[derive(Default)]
 pub struct Remains {
     /// The `ReadyForQuery` messages that sessions have received on it.
     answers: u64,
-    statements: Vec<Prepared>,
+    statements: Prepared,
+    reported: Reported,
+    /// With [`Hold::Private`].
+    owner: Option<(Client, Weak<()>)>,
+}
+
+impl Remains {
+    /// The only client that may use the connection.
+    pub fn owner(&self) -> Option<Client> {
+        self.owner.as_ref().map(|(client, _)| *client)
+    }
+
+    /// Whether that client will not come back to it.
+    pub fn is_orphaned(&self) -> bool {
+        self.owner.as_ref().is_some_and(|(_, life)| life.strong_count() == 0)
+    }
+}
+
+/// The gate's report `regent.held`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Hold {
+    #[default]
+    Free,
+    /// The connection may have state that no other client must see, and that its client can do without.
+    Private,
+    /// It has state that the next handover could not undo or bring back.
+    Kept,
+}
+
+impl Hold {
+    pub fn parse(value: &str) -> Hold {
+        match value.split(' ').next() {
+            Some("off") => Hold::Free,
+            Some("private") => Hold::Private,
+            _ => Hold::Kept,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -25,19 +63,22 @@ pub(super) enum Stage {
     Sent,
     /// The backend has ended before it read anything of the client.
     Failed,
+    /// The proxy has sent a `Sync` of its own, to give the connection back.
+    Closing,
 }
 
 #[derive(Default)]
 pub(super) struct Handover {
     pub stage: Stage,
     /// The gate keeps `currval()` while this stays the same. It changes with the connection, so no old value returns.
-    client: u64,
+    client: Client,
+    /// Replaced together with `client`.
+    life: Arc<()>,
     last_connection: u64,
     /// The assignment of `application_name`. `None` if the session is not pooled.
     application: Option<String>,
     pub last_value: String,
-    /// The connection has state that the next handover could not undo or bring back.
-    pub is_held: bool,
+    pub hold: Hold,
 }
 
 impl Session {
@@ -59,6 +100,10 @@ impl Session {
             Some(if encoded.is_empty() { encoded } else { format!("name={encoded}") });
     }
 
+    pub fn client(&self) -> Client {
+        self.handover.client
+    }
+
     pub(super) fn is_pooled(&self) -> bool {
         self.handover.application.is_some()
     }
@@ -68,9 +113,12 @@ impl Session {
         self.attach(side, id, Gate::ChecksDescriptions);
         self.connections[side as usize].answers =
             if mutant::on(Mutant::CountStartsAgain) { 0 } else { remains.answers };
+        self.connections[side as usize].reported = remains.reported;
+        self.handover.hold = if remains.owner.is_some() { Hold::Private } else { Hold::Free };
         self.statements.inherit(side, remains.statements);
         if side == Side::Primary && std::mem::replace(&mut self.handover.last_connection, id) != id {
             self.handover.client = self.handover.client.wrapping_add(1);
+            self.handover.life = Arc::default();
         }
         self.handover.stage = Stage::Due;
     }
@@ -102,7 +150,7 @@ impl Session {
     pub fn holds_connection(&self) -> bool {
         self.is_pooled()
             && (self.pins().is_some() && !mutant::on(Mutant::PinnedConnectionReturned)
-                || self.handover.is_held
+                || self.handover.hold == Hold::Kept
                 || !self.statements.has_all_texts())
     }
 
@@ -121,14 +169,47 @@ impl Session {
         let is_quiet = self.flights.is_empty()
             && matches!(self.transaction, Transaction::Idle | Transaction::Unbegun | Transaction::Abandoned)
             && self.input.mode != Mode::Admitted
+            && self.handover.stage != Stage::Closing
             && self.input.rest + self.server_rest + self.to_server.len() + self.from_server.len() == 0;
         if !is_quiet || self.holds_connection() {
             return None;
         }
         let side = self.side.take()?;
-        let Connection { answers, .. } = std::mem::take(&mut self.connections[side as usize]);
+        let Connection { answers, reported, .. } = std::mem::take(&mut self.connections[side as usize]);
         self.handover.stage = Stage::Done;
-        Some(Remains { answers, statements: self.statements.bequeath(side) })
+        let Handover { hold, client, life, .. } = &self.handover;
+        let owner = (*hold == Hold::Private).then(|| (*client, Arc::downgrade(life)));
+        Some(Remains { answers, statements: self.statements.bequeath(side), reported, owner })
+    }
+
+    /// Whether the client has only prepared statements, has all the answers, and has not sent `Sync`. asyncpg stays idle
+    /// like that.
+    pub fn is_idle_without_sync(&self) -> bool {
+        self.flights.len() == 1
+            && self
+                .flights
+                .iter()
+                .all(|exchange| exchange.is_paused() && !exchange.has_run() && exchange.steps.is_empty())
+            && self.transaction == Transaction::Idle
+            && self.input.rest + self.server_rest + self.from_client.len() == 0
+            && !self.holds_connection()
+    }
+
+    /// Ends that exchange on the server. What the client sends next begins another.
+    pub fn close_exchange(&mut self) {
+        self.flights.clear();
+        self.to_server.push(&message(b'S', &[]));
+        self.handover.stage = Stage::Closing;
+    }
+
+    /// Returns whether the message answers that `Sync`. Nothing has run that an error could undo.
+    pub(super) fn take_closing(&mut self, frame: Frame<'_>) -> bool {
+        if let (b'Z', Some(side)) = (frame.tag, self.side) {
+            self.connections[side as usize].answers += 1;
+            self.parameters.settle();
+            self.handover.stage = Stage::Done;
+        }
+        frame.tag == b'Z' || frame.tag == b'E' && field(frame.body(), b'V') == b"ERROR"
     }
 
     /// Before an exchange. Returns whether the handover's unnamed statement has to be closed.
@@ -141,14 +222,19 @@ impl Session {
         !self.from_client.starts_with(b"Q")
     }
 
-    /// A message up to the handover's `ParseComplete`. Its reports only repeat what the session knows.
+    /// A message up to the handover's `ParseComplete`. Its reports undo those of the former client.
     pub(super) fn take_handover(&mut self, frame: Frame<'_>) -> Option<Event> {
         match frame.tag {
-            b'1' => self.handover.stage = Stage::Done,
+            b'1' => {
+                self.handover.stage = Stage::Done;
+                self.align_parameters();
+                self.to_client.push(&std::mem::take(&mut self.corrections));
+            }
             // The gate reports a position only once.
             b'S' if matches!(two_strings(frame.body()).0, b"regent.seen" | b"regent.learned") => {
                 self.take_parameter(frame.body());
             }
+            b'S' => self.note_reported(frame.body()),
             b'E' => {
                 self.handover.stage = Stage::Failed;
                 let error = Notice::decode(frame.body());

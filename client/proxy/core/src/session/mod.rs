@@ -17,6 +17,7 @@ mod results;
 pub use answers::{Event, Refusal};
 pub use handover::Remains;
 pub use loss::{Doubt, Outcome};
+pub use parameters::Reported;
 pub use requests::{Admission, Demand, Next};
 pub(crate) use results::Evidence;
 
@@ -88,11 +89,23 @@ pub struct Reports {
     last_commit: Option<Position>,
 }
 
-#[derive(Clone, Copy, Default)]
+/// What a session is doing, in the terms of `pg_stat_activity`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Idle,
+    /// Its request has no server yet.
+    Waiting,
+    Active,
+    IdleInTransaction,
+    IdleInFailedTransaction,
+}
+
+#[derive(Default)]
 struct Connection {
     id: u64,
     /// The `ReadyForQuery` messages that this session has received on it.
     answers: u64,
+    reported: Reported,
 }
 
 pub struct Session {
@@ -188,8 +201,8 @@ impl Session {
     /// Makes the connection with this id the current one. Nothing may be in flight.
     pub fn attach(&mut self, side: Side, id: u64, gate: Gate) {
         if self.connections[side as usize].id != id {
-            self.connections[side as usize] = Connection { id, answers: 0 };
-            self.handover.is_held = false;
+            self.connections[side as usize] = Connection { id, ..Connection::default() };
+            self.handover.hold = handover::Hold::Free;
             self.statements.forget(side);
             self.from_server.clear();
         }
@@ -226,6 +239,20 @@ impl Session {
     /// Why it cannot go on at another server.
     pub fn obstacle(&self) -> Option<&str> {
         if self.statements.can_move() { self.pins() } else { Some("large prepared statements") }
+    }
+
+    /// Why it keeps its connection between transactions, even if it could move.
+    pub fn pin_reason(&self) -> Option<&str> {
+        self.obstacle().or_else(|| self.holds_connection().then_some("state"))
+    }
+
+    pub fn activity(&self) -> Activity {
+        match self.transaction.status() {
+            _ if self.flights.iter().any(|exchange| !exchange.is_paused()) => Activity::Active,
+            b'E' => Activity::IdleInFailedTransaction,
+            b'I' if !self.flights.iter().any(Exchange::has_run) => Activity::Idle,
+            _ => Activity::IdleInTransaction,
+        }
     }
 
     /// It goes on in another region of a union, where its positions mean nothing. An error is fatal.

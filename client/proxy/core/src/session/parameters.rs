@@ -1,42 +1,62 @@
 //! `ParameterStatus` messages: the gate's reports, and the settings that drivers follow.
 
 use super::Session;
+use super::handover::{Hold, Stage};
 use crate::frame::{message, split_string, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::position::Position;
 use crate::{Side, Tier};
 
-/// The bodies of the messages about values that a rollback restores.
+/// The bodies of `ParameterStatus` messages, sorted, and one for each name.
+#[derive(Default)]
+pub struct Reported(Vec<Vec<u8>>);
+
+/// The values that a rollback restores.
 pub(super) struct Parameters {
     /// As of the last time that no transaction was open.
-    settled: Vec<Vec<u8>>,
-    changed: Vec<Vec<u8>>,
+    settled: Reported,
+    changed: Reported,
+    /// The beginning of a `regent.settings` that is too long for one message.
+    parts: Vec<u8>,
 }
 
 impl Default for Parameters {
     fn default() -> Parameters {
         Parameters {
-            settled: vec![b"regent.settings\0\0".to_vec(), b"regent.serializable\0off\0".to_vec()],
-            changed: Vec::new(),
+            settled: Reported(vec![b"regent.serializable\0off\0".to_vec(), b"regent.settings\0\0".to_vec()]),
+            changed: Reported::default(),
+            parts: Vec::new(),
         }
     }
 }
 
 impl Parameters {
     pub fn settle(&mut self) {
-        for body in self.changed.drain(..) {
-            replace(&mut self.settled, body);
+        for body in self.changed.0.drain(..) {
+            self.settled.replace(body);
         }
     }
 }
 
-fn is_same_name(one: &[u8], other: &[u8]) -> bool {
-    split_string(one).0 == split_string(other).0
-}
+impl Reported {
+    /// Keeps it if it describes the server's connection to a driver.
+    pub fn note(&mut self, body: &[u8]) {
+        if !body.starts_with(b"regent.") && !body.starts_with(b"in_hot_standby\0") {
+            self.replace(body.to_vec());
+        }
+    }
 
-fn replace(bodies: &mut Vec<Vec<u8>>, body: Vec<u8>) {
-    bodies.retain(|old| !is_same_name(old, &body));
-    bodies.push(body);
+    fn find(&self, body: &[u8]) -> Result<usize, usize> {
+        let name = split_string(body).0;
+        self.0.binary_search_by(|other| split_string(other).0.cmp(name))
+    }
+
+    fn replace(&mut self, body: Vec<u8>) {
+        match self.find(&body) {
+            Ok(index) => self.0[index] = body,
+            Err(index) => self.0.insert(index, body),
+        }
+    }
 }
 
 impl Session {
@@ -63,16 +83,22 @@ impl Session {
             }
             b"regent.seen" => self.position = self.position.max(Position::parse(value)),
             b"regent.learned" => self.learned = self.learned.max(Position::parse(value)),
-            b"regent.held" => self.handover.is_held = value == "on",
+            b"regent.held" => self.handover.hold = Hold::parse(value),
             b"regent.lastval" => value.clone_into(&mut self.handover.last_value),
             b"regent.bound" => value.clone_into(&mut self.reports.pins),
+            b"regent.settings_part" => self.parameters.parts.extend(value.bytes()),
+            b"regent.settings" if !self.parameters.parts.is_empty() => {
+                let parts = std::mem::take(&mut self.parameters.parts);
+                self.take_parameter(&[name, b"\0", &parts, value.as_bytes(), b"\0"].concat());
+            }
             // Clients choose a host by `in_hot_standby`, so it describes the port and not the server.
             b"in_hot_standby" | b"regent.server" | b"regent.checks" | b"regent.defaults" | b"regent.pool" => {
             }
             _ => {
+                self.note_reported(body);
                 let is_idle = self.is_idle();
-                let Parameters { settled, changed } = &mut self.parameters;
-                replace(if is_idle { settled } else { changed }, body.to_vec());
+                let Parameters { settled, changed, .. } = &mut self.parameters;
+                (if is_idle { settled } else { changed }).replace(body.to_vec());
                 return self.take_setting(body);
             }
         }
@@ -96,14 +122,59 @@ impl Session {
         !name.starts_with(b"regent.")
     }
 
+    pub(super) fn note_reported(&mut self, body: &[u8]) {
+        if let Some(side) = self.side {
+            self.connections[side as usize].reported.note(body);
+        }
+    }
+
+    /// After [`Session::attach`], with what the connection has reported to the proxy alone.
+    pub fn take_reported(&mut self, reported: Reported) {
+        reported.0.iter().for_each(|body| self.note_reported(body));
+        if self.handover.stage == Stage::Done {
+            self.align_parameters();
+        }
+    }
+
+    /// A backend reports a value once, to whoever has it then. So the client is told before its next answer where the
+    /// current connection differs from what it knows. No transaction may be open.
+    pub(super) fn align_parameters(&mut self) {
+        let Some(side) = self.side.filter(|_| !mutant::on(Mutant::OldParametersKept)) else { return };
+        let mut news = Vec::new();
+        for body in &self.connections[side as usize].reported.0 {
+            // That a standby is read-only says nothing about the session's next transaction.
+            let is_of_standby = side == Side::Reader && body.starts_with(b"default_transaction_read_only\0");
+            if !is_of_standby && self.parameters.settled.0.binary_search(body).is_err() {
+                news.push(body.clone());
+            }
+        }
+        for body in news {
+            self.correct(&body);
+            self.parameters.settled.replace(body);
+        }
+    }
+
+    fn correct(&mut self, body: &[u8]) {
+        if self.take_setting(body) {
+            self.corrections.extend(message(b'S', &[body]));
+        }
+    }
+
+    /// The client gets nothing of an answer that has ended outside a transaction, but for its reports.
+    pub(super) fn keep_parameters(&mut self) {
+        for body in std::mem::take(&mut self.parameters.changed.0) {
+            self.correct(&body);
+            self.parameters.settled.replace(body);
+        }
+    }
+
     /// The settings of a lost transaction end with it, and no server will say so. The client is told before its next
     /// answer.
     pub(super) fn roll_back_parameters(&mut self) {
-        for changed in std::mem::take(&mut self.parameters.changed) {
-            if let Some(old) = self.parameters.settled.iter().find(|old| is_same_name(old, &changed)).cloned()
-                && self.take_setting(&old)
-            {
-                self.corrections.extend(message(b'S', &[&old]));
+        self.parameters.parts = Vec::new();
+        for changed in std::mem::take(&mut self.parameters.changed.0) {
+            if let Ok(index) = self.parameters.settled.find(&changed) {
+                self.correct(&self.parameters.settled.0[index].clone());
             }
         }
     }

@@ -1,12 +1,13 @@
 //! From the client to the server.
 
+use super::handover::Stage;
 use super::{Gate, Session, Transaction};
 use crate::exchange::{Context, Ending, Exchange};
-use crate::frame::{Frame, LONGEST_KEPT};
+use crate::frame::{Frame, LONGEST_KEPT, two_strings};
 use crate::notice::Notice;
 use crate::position::Position;
 use crate::sql::Kind;
-use crate::statements::Step;
+use crate::statements::{Step, key};
 use crate::{Side, Tier};
 
 /// The most pipelined exchanges in flight. Further ones wait in the client's socket.
@@ -69,7 +70,9 @@ impl Session {
     /// Moves messages from `from_client` to `to_server`. An error is fatal.
     pub fn forward(&mut self, admission: Admission) -> Result<Next, Notice> {
         loop {
-            if self.flights.back().is_some_and(|exchange| exchange.awaits_description) {
+            if self.flights.back().is_some_and(|exchange| exchange.awaits_description)
+                || self.handover.stage == Stage::Closing
+            {
                 return Ok(Next::Wait);
             }
             self.stream_rest();
@@ -135,7 +138,7 @@ impl Session {
             exchange.displace(b"", &mut self.to_server);
         }
         for name in self.side.map(|side| self.statements.take_stale(side)).unwrap_or_default() {
-            exchange.displace(&name, &mut self.to_server);
+            exchange.close_stale(&name, &mut self.to_server);
         }
         if self.has_committed() {
             self.send_row_receipt(&mut exchange);
@@ -196,6 +199,9 @@ impl Session {
         }
         exchange.add(frame, &mut context);
         let trailer = context.trailer;
+        if let (b'B', Some(side)) = (frame.tag, self.side) {
+            self.statements.note_use(key(two_strings(frame.body()).1), side);
+        }
         self.input.rest = frame.bytes.len() + frame.rest;
         self.input.is_rest_discarded = false;
         self.input.offset += self.input.rest as u64;

@@ -13,7 +13,9 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 27] = [
+    let tests: [(Mutant, fn()); 29] = [
+        (Mutant::OldParametersKept, pools::a_client_is_told_the_parameters_of_its_connection),
+        (Mutant::TerminationIgnored, pools::an_old_password_counts_until_a_backend_is_ended),
         (Mutant::FailedBeginForgotten, failures::nothing_commits_behind_a_failed_begin_however_it_is_split),
         (Mutant::FollowersRun, failures::nothing_that_is_pipelined_behind_a_failed_setting_runs),
         (Mutant::UnconfirmedRunsAgain, verdicts::only_a_lacking_commit_runs_again_early),

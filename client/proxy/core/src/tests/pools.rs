@@ -1,4 +1,6 @@
+use super::sessions::output;
 use crate::frame::{Frame, message, query};
+use crate::passwords::{Credential, Streak};
 use crate::pool::{Grant, Need, Pool, Waiter, ramp};
 use crate::position::Position;
 use crate::session::{Admission, Event, Next, Remains, Session};
@@ -78,16 +80,16 @@ pub fn only_an_equal_statement_is_shared() {
 #[test]
 fn the_queue_is_bounded_and_starves_no_class() {
     let mut pool = Pool::new(1);
-    assert_eq!(pool.take(1, Need::Any), Some(Grant::Open(None)));
+    assert_eq!(pool.take(1, Need::Any, None), Some(Grant::Open(None)));
     for (session, key, ms) in [("gone", 1, 0), ("other", 2, 0), ("early", 1, 100), ("late", 1, 101)] {
-        assert_eq!(pool.take(key, Need::Any), None);
-        pool.wait(Waiter { key, need: Need::Any, since: Time::from_millis(ms), session });
+        assert_eq!(pool.take(key, Need::Any, None), None);
+        pool.wait(Waiter { key, need: Need::Any, client: None, since: Time::from_millis(ms), session });
     }
     for (key, next, grant) in
         [(1, "early", Grant::Use(1)), (1, "other", Grant::Open(Some(1))), (2, "late", Grant::Open(Some(2)))]
     {
         assert!(pool.serve(|_| false).is_none());
-        pool.put(key, Some(key), Time::ZERO);
+        pool.put(key, Some(key), None, Time::ZERO);
         let (waiter, granted) = pool.serve(|session| *session == "gone").unwrap();
         assert_eq!((waiter.session, granted, pool.open()), (next, grant, 1));
     }
@@ -104,20 +106,114 @@ fn spares_come_into_use_as_their_transactions_came() {
 
     let mut pool = Pool::new(2);
     for spare in ["second", "first"] {
-        pool.take(1, Need::New);
-        pool.put(1, Some(spare), Time::ZERO);
+        pool.take(1, Need::New, None);
+        pool.put(1, Some(spare), None, Time::ZERO);
     }
     pool.most_lent = Some(1);
-    assert_eq!(pool.take(1, Need::Any), Some(Grant::Use("first")));
+    assert_eq!(pool.take(1, Need::Any, None), Some(Grant::Use("first")));
     for session in 0..2 {
-        assert_eq!(pool.take(1, Need::Any), None);
-        pool.wait(Waiter { key: 1, need: Need::Any, since: Time::ZERO, session });
+        assert_eq!(pool.take(1, Need::Any, None), None);
+        pool.wait(Waiter { key: 1, need: Need::Any, client: None, since: Time::ZERO, session });
     }
-    pool.put(1, Some("first"), Time::ZERO);
+    pool.put(1, Some("first"), None, Time::ZERO);
     for (most, expected) in
         [(1, Some((0, Grant::Use("first")))), (1, None), (2, Some((1, Grant::Use("second"))))]
     {
         pool.most_lent = Some(most);
         assert_eq!(pool.serve(|_| false).map(|(waiter, grant)| (waiter.session, grant)), expected);
+    }
+}
+
+/// Runs a query whose answer has these reports. Returns what the client gets, and what the connection keeps.
+fn run(session: &mut Session, remains: Remains, reports: &[&str]) -> (String, Remains) {
+    send(session, remains, &query("any"));
+    answer(session, &[(b'1', "")]);
+    for report in reports {
+        answer(session, &[(b'S', report)]);
+    }
+    answer(session, &[(b'Z', "I")]);
+    (output(session), session.give_back().unwrap())
+}
+
+#[test]
+pub fn a_client_is_told_the_parameters_of_its_connection() {
+    let [mut first, mut second] = [session(), session()];
+    second.take_parameter(b"DateStyle\0SQL, MDY\0");
+    let (_, mut remains) = run(&mut first, Remains::default(), &["DateStyle\0SQL, DMY\0"]);
+    for expected in ["S ZI", "ZI"] {
+        let told;
+        (told, remains) = run(&mut second, remains, &[]);
+        assert_eq!(told, expected);
+    }
+}
+
+#[test]
+fn long_settings_arrive_in_parts() {
+    let mut session = session();
+    let parts = ["regent.settings_part\0a=\0", "regent.settings_part\0b\0", "regent.settings\0c\0"];
+    assert_eq!(run(&mut session, Remains::default(), &parts).0, "ZI");
+    assert_eq!(session.reports().settings, "a=bc");
+}
+
+#[test]
+fn a_private_connection_serves_only_its_client_and_ends_with_it() {
+    let mut session = session();
+    let (_, remains) = run(&mut session, Remains::default(), &["regent.held\0private dblink\0"]);
+    let (_, remains) = run(&mut session, remains, &[]);
+    let owner = Some(session.client());
+    assert_eq!((remains.owner(), remains.is_orphaned()), (owner, false));
+    drop(session);
+    assert!(remains.is_orphaned());
+
+    let mut pool = Pool::<_, ()>::new(2);
+    for (connection, owner) in [("private", owner), ("shared", None)] {
+        pool.take(1, Need::New, None);
+        pool.put(1, Some(connection), owner, Time::ZERO);
+    }
+    assert_eq!(pool.take(1, Need::Any, owner), Some(Grant::Use("private")));
+    pool.put(1, Some("private"), owner, Time::ZERO);
+    assert_eq!(pool.take(1, Need::Any, Some(9)), Some(Grant::Use("shared")));
+    assert_eq!(pool.take(1, Need::Any, Some(9)), Some(Grant::Open(Some("private"))));
+}
+
+#[test]
+pub fn an_old_password_counts_until_a_backend_is_ended() {
+    let [old, new] = [Some([1; 32]), Some([2; 32])];
+    let streak = Streak::new(new, Time::from_secs(5));
+    let covers = |password, second: Option<u64>| {
+        streak.covers(Credential { password, valid_at: second.map(Time::from_secs) })
+    };
+    assert!(covers(new, None) && covers(old, Some(6)));
+    assert!(!covers(old, Some(4)) && !covers(old, None));
+    streak.interrupt();
+    assert!(!covers(old, Some(6)));
+}
+
+#[test]
+fn idle_statements_leave_a_connection_that_changes_hands() {
+    let prepare = |remains| {
+        let mut session = session();
+        send(&mut session, remains, &[message(b'P', &[b"s\0DELETE\0\0\0"]), message(b'S', &[])].concat());
+        answer(&mut session, &[(b'1', ""), (b'3', ""), (b'1', ""), (b't', "\0\0"), (b'n', ""), (b'Z', "I")]);
+        (session.give_back().unwrap(), session)
+    };
+    for (loans, expected) in [(10, "PQ"), (3000, "PCQ")] {
+        let (_, mut other) = prepare(Remains::default());
+        let (mut remains, mut session) = prepare(Remains::default());
+        for _ in 0..loans {
+            remains = run(&mut session, remains, &[]).1;
+        }
+        assert_eq!(send(&mut other, remains, &query("any")), expected);
+        let closed = &[(b'3', "")][..expected.len() - 2];
+        answer(&mut other, &[&[(b'1', "")], closed, &[(b'Z', "I")]].concat());
+        assert_eq!(send(&mut session, other.give_back().unwrap(), &query("any")), "PQ");
+    }
+}
+
+#[test]
+fn each_role_has_the_same_share_of_a_full_server() {
+    let cases = [(9, 0, 0, true), (5, 3, 0, true), (4, 3, 0, false), (1, 3, 2, true)];
+    for (holder, claimant, seconds, expected) in cases {
+        assert_eq!(crate::pool::must_yield(holder, claimant, Time::from_secs(seconds)), expected);
     }
 }
