@@ -197,6 +197,8 @@ before_first_call(Oid oid)
 			classify_interpreted(function);
 		plans_before_call(oid, function->prolang);
 	}
+	else if (function->prolang == INTERNALlanguageId && oid < FirstNormalObjectId)
+		classify_built_in(oid);	/* an overload that initdb has added */
 	else if (function->provolatile == PROVOLATILE_VOLATILE && !is_support_function(function))
 		classify_library(tuple);
 	ReleaseSysCache(tuple);

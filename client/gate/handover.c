@@ -213,7 +213,8 @@ hand_over(void)
 		ereport(ERROR, (errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("invalid handover of a pooled connection")));
 	if (!note_resting(false))
 		retire("to free its database");
-	if (is_other && unknown_state() != NULL)
+	/* A proxy of 1.1.0 lends it to anyone, and could not send a long request again. */
+	if (is_other && unknown_state() != NULL && longest_settings > 0)
 		retire(psprintf("because \"%s\" may have left state of another client in it", unknown_state()));
 	has_inherited_buffers |= is_other && NLocBuffer != 0;
 	strlcpy(present_client, client, sizeof(present_client));

@@ -64,6 +64,12 @@ typedef struct Call
 	Environment environment;
 } Call;
 
+typedef struct Compiled
+{
+	PLpgSQL_function *function; /* PL/pgSQL never frees this struct */
+	uint64		client;			/* the last one that has called it */
+} Compiled;
+
 /* What the expressions of a statement call. */
 typedef struct Statement
 {
@@ -77,8 +83,10 @@ static bool is_private = false;
 /* They may have entries of former clients. */
 static bool is_inherited = false;
 
-/* Since the caches were last discarded: Calls, and pointers to PL/pgSQL's functions, which it never frees. */
-static HTAB *calls;
+/* Counts the changes of client. */
+static uint64 present_client = 0;
+
+static HTAB *calls;				/* since the caches were last discarded */
 static HTAB *compiled;
 
 static Environment before_set;
@@ -144,7 +152,7 @@ static void
 discard_caches(void)
 {
 	HASH_SEQ_STATUS scan;
-	PLpgSQL_function **function;
+	Compiled   *entry;
 	Call	   *call;
 
 	ResetPlanCache();
@@ -152,14 +160,11 @@ discard_caches(void)
 	CallSyscacheCallbacks(CONSTROID, 0);
 	CallSyscacheCallbacks(TSCONFIGOID, 0);
 	hash_seq_init(&scan, compiled);
-	while ((function = hash_seq_search(&scan)) != NULL)
+	while ((entry = hash_seq_search(&scan)) != NULL)
 	{
-		/* A running function began before the difference, so this client would have compiled the same. */
-		if (CACHED(*function)->use_count > 0)
-			continue;
-		/* PL/pgSQL takes that for CREATE OR REPLACE. */
-		CACHED(*function)->fn_xmin = InvalidTransactionId;
-		hash_search(compiled, function, HASH_REMOVE, NULL);
+		/* PL/pgSQL takes this for CREATE OR REPLACE.  What the client has called, it would have compiled alike. */
+		if (entry->client != present_client)
+			CACHED(entry->function)->fn_xmin = InvalidTransactionId;
 	}
 	hash_seq_init(&scan, calls);
 	while ((call = hash_seq_search(&scan)) != NULL)
@@ -230,6 +235,7 @@ hand_over_plans(bool is_other_client)
 	isolate_if_reloaded();
 	if (is_other_client)
 	{
+		present_client++;
 		is_inherited = true;
 		if (is_private)
 			discard_caches();
@@ -395,9 +401,45 @@ static void
 note_compiled(PLpgSQL_execstate *estate, PLpgSQL_function *function)
 {
 	if (OidIsValid(function->fn_oid))
-		hash_search(compiled, &function, HASH_ENTER, NULL);
+		((Compiled *) hash_search(compiled, &function, HASH_ENTER, NULL))->client = present_client;
 	if (next_setup)
 		next_setup(estate, function);
+}
+
+/*
+ * PL/pgSQL compiles a replaced function into the old struct, which looks valid even if
+ * that fails.  A cached FmgrInfo would run it and crash.  A struct that is outdated and
+ * in use is neither freed nor used again.
+ */
+static void
+abandon_half_compiled(void)
+{
+	HASH_SEQ_STATUS scan;
+	Compiled   *entry;
+
+	hash_seq_init(&scan, compiled);
+	while ((entry = hash_seq_search(&scan)) != NULL)
+	{
+		if (CACHED(entry->function)->fn_hashkey != NULL || CACHED(entry->function)->use_count > 0)
+			continue;
+		CACHED(entry->function)->fn_xmin = InvalidTransactionId;
+		CACHED(entry->function)->use_count = 1;
+		hash_search(compiled, &entry->function, HASH_REMOVE, NULL);
+	}
+}
+
+static void
+at_transaction_event(XactEvent event, void *argument)
+{
+	if (event == XACT_EVENT_ABORT)
+		abandon_half_compiled();
+}
+
+static void
+at_subtransaction_event(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument)
+{
+	if (event == SUBXACT_EVENT_ABORT_SUB)
+		abandon_half_compiled();
 }
 
 /* Not after a debugger has replaced the plugin. */
@@ -419,6 +461,8 @@ watch_compiled_functions(void)
 	plugin = *plugin_slot;
 	next_setup = plugin->func_setup;
 	plugin->func_setup = note_compiled;
+	RegisterXactCallback(at_transaction_event, NULL);
+	RegisterSubXactCallback(at_subtransaction_event, NULL);
 }
 
 /* ---------- start ---------- */
@@ -436,7 +480,7 @@ void
 watch_plans(void)
 {
 	calls = create_table("regent calls", sizeof(Oid), sizeof(Call));
-	compiled = create_table("regent compiled functions", sizeof(PLpgSQL_function *), sizeof(PLpgSQL_function *));
+	compiled = create_table("regent compiled functions", sizeof(PLpgSQL_function *), sizeof(Compiled));
 	watch_compiled_functions();
 	CacheRegisterSyscacheCallback(AUTHOID, note_changed_roles, 0);
 	CacheRegisterSyscacheCallback(AUTHMEMROLEMEM, note_changed_roles, 0);

@@ -143,6 +143,35 @@ async fn caches_do_not_outlast_a_reload_or_a_membership() {
 }
 
 #[tokio::test]
+async fn a_function_that_fails_to_compile_again_crashes_nothing() {
+    // The type cache keeps its pointer to the comparison function for the life of the backend.
+    let setup = "
+        CREATE SCHEMA a; GRANT USAGE ON SCHEMA a TO PUBLIC; CREATE DOMAIN a.amount AS int; SET search_path = a;
+        CREATE FUNCTION f(i int) RETURNS int LANGUAGE plpgsql AS 'DECLARE x amount := i; BEGIN RETURN x; END';
+        CREATE FUNCTION compare(i int, j int) RETURNS int LANGUAGE plpgsql IMMUTABLE
+            AS 'DECLARE x amount := i - j; BEGIN RETURN x; END';
+        CREATE OPERATOR CLASS own FOR TYPE int USING btree AS OPERATOR 1 <, OPERATOR 3 =, FUNCTION 1 compare(int, int);
+        CREATE TYPE span AS RANGE (subtype = int, subtype_opclass = own)";
+    let lab = pool_of_one(&[], setup).await;
+    let (mut one, mut other) = (lab.raw(STRONG).await, lab.raw(STRONG).await);
+    let backend = one.sql(PID).await;
+    for client in [&mut one, &mut other, &mut lab.raw(STRONG).await] {
+        assert_eq!(run(client, "SET search_path = a | SELECT f(1)").await, "=1 SELECT ZI");
+    }
+    let script = "BEGIN; DECLARE c CURSOR FOR SELECT a.f(i) FROM generate_series(1, 3) i; FETCH c
+        | SET LOCAL search_path = public; SAVEPOINT s | SELECT a.f(1) | ROLLBACK TO s | FETCH c; COMMIT";
+    assert_eq!(run(&mut other, script).await, "=2 FETCH COMMIT ZI");
+
+    assert_eq!(one.sql("SELECT a.span(1, 2)").await, "=[1,2) SELECT ZI");
+    other.sql("RESET search_path").await;
+    for _ in 0..2 {
+        assert_eq!(other.sql("SELECT a.span(1, 2)").await, "42704 ZI");
+    }
+    assert_eq!(one.sql("SELECT a.span(1, 2)").await, "=[1,2) SELECT ZI");
+    assert_eq!(one.sql(PID).await, backend);
+}
+
+#[tokio::test]
 async fn plans_pass_between_tenants_and_clients_with_equal_settings() {
     let lab = pool_of_one(&[], CACHED).await;
     let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await];
@@ -180,12 +209,13 @@ const STATEFUL: &str = "
 
 /// Whether the next client gets the backend in which a client that stays has run this.
 async fn passes_on(lab: &Lab, sql: &str) -> bool {
-    let mut first = lab.raw(STRONG).await;
+    // Both log in first, because a login after a reload replaces the connection.
+    let (mut first, mut second) = (lab.raw(STRONG).await, lab.raw(STRONG).await);
     let backend = first.sql(PID).await;
     let answer = first.sql(sql).await;
     assert!(answer.starts_with(|letter: char| !letter.is_ascii_digit()), "{sql}: {}", first.texts);
     assert_eq!(first.sql(PID).await, backend, "{sql}: its own client keeps it");
-    let next = lab.raw(STRONG).await.sql(PID).await;
+    let next = second.sql(PID).await;
     assert!(next.starts_with('='), "{sql}: {next}");
     assert_eq!(first.sql("SELECT 1").await, "=1 SELECT ZI");
     next == backend
