@@ -147,7 +147,7 @@ impl Cluster {
         if self.has_logical_wal {
             text += "wal_level = \"logical\"\n";
         }
-        text + self.parameters + &here.route_table()
+        text + self.parameters + &here.route_table() + &self.backup_table
     }
 
     /// The WAL archive of all regions. No fault of a link affects it.

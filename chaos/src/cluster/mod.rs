@@ -87,6 +87,7 @@ pub struct Cluster {
     max_round_trip_ms: u64,
     max_connections: Option<u32>,
     parameters: &'static str,
+    backup_table: String,
     /// Ports that were handed out. Their servers may not listen yet, or be down.
     ports: Mutex<BTreeSet<u16>>,
     wrong_build: Option<&'static WrongBuild>,
@@ -159,6 +160,8 @@ pub struct Options {
     pub max_connections: Option<u32>,
     /// Further lines of each agent's `[postgres.parameters]`.
     pub parameters: &'static str,
+    /// Each agent's `[backup]`, with its heading. Empty if there is none.
+    pub backup_table: String,
 }
 
 pub enum ChosenNetwork {
@@ -189,6 +192,7 @@ impl Options {
             http: true,
             max_connections: None,
             parameters: "",
+            backup_table: String::new(),
         }
     }
 
@@ -290,6 +294,7 @@ impl Cluster {
             max_round_trip_ms: round_trips.longest_ms().max(140),
             max_connections: options.max_connections,
             parameters: options.parameters,
+            backup_table: options.backup_table.clone(),
             ports: Mutex::new(taken),
             services: Vec::new(),
             pool_size: None,

@@ -65,7 +65,7 @@ impl fmt::Display for Goal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Episode {
     pub goal: Goal,
-    seed: u16,
+    pub seed: u16,
 }
 
 /// Every goal once, in a random order. Consecutive rounds interrupt a restore or reinit in different ways.
@@ -130,9 +130,26 @@ impl Pick {
     }
 }
 
+/// What may have moved the primary in an episode, apart from a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    None,
+    /// It may have interrupted a rewind.
+    SingleFault,
+    Other,
+}
+
 impl Plan {
+    pub fn disturbance(&self) -> Disturbance {
+        match self.interruption {
+            _ if !self.has_fault() => Disturbance::None,
+            Interruption::Fault => Disturbance::SingleFault,
+            _ => Disturbance::Other,
+        }
+    }
+
     /// Whether anything happens that justifies a failover.
-    pub fn has_fault(&self) -> bool {
+    fn has_fault(&self) -> bool {
         match self.goal {
             Goal::Complete(Command::Restore | Command::Reinit) => false,
             Goal::Interrupt(Command::Restore | Command::Reinit) => {

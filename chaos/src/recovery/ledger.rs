@@ -69,7 +69,7 @@ pub fn expect_same(copy: &Rows, primary: &Rows) -> anyhow::Result<()> {
     expect_none(&(copy - primary), "are not on the primary")
 }
 
-fn expect_none<'a>(rows: impl IntoIterator<Item = &'a u64>, what: &str) -> anyhow::Result<()> {
+pub fn expect_none<'a>(rows: impl IntoIterator<Item = &'a u64>, what: &str) -> anyhow::Result<()> {
     let rows: Vec<&u64> = rows.into_iter().collect();
     ensure!(rows.is_empty(), "{} rows {what}, first {:?}", rows.len(), &rows[..rows.len().min(5)]);
     Ok(())

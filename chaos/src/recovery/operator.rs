@@ -7,10 +7,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail, ensure};
 use regent_client::ProblemKind;
+use regent_core::postgres::archive::ArchivedWal;
+use regent_core::postgres::backup::Backups;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::stage::{Stage, WAIT};
+use super::stage::Stage;
 use crate::clock::now_ns;
 use crate::cluster::topology::REGIONS;
 use crate::cluster::{Cluster, processes};
@@ -81,14 +83,14 @@ impl Running {
         Ok(())
     }
 
-    async fn exit(&mut self) -> anyhow::Result<ExitStatus> {
+    pub async fn exit(&mut self) -> anyhow::Result<ExitStatus> {
         let status = self.exit_within(COMMAND_LIMIT).await?;
         status.with_context(|| {
             format!("`{}` still runs after {COMMAND_LIMIT:?}:\n{}", self.line, self.output())
         })
     }
 
-    fn output(&self) -> String {
+    pub fn output(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 }
@@ -107,6 +109,8 @@ pub struct Status {
     next_command: Option<Vec<String>>,
     #[serde(default)]
     problem_details: Vec<Problem>,
+    #[serde(default)]
+    pub problems: Vec<String>,
     groups: Vec<Group>,
 }
 
@@ -119,6 +123,8 @@ struct Problem {
 #[derive(Deserialize)]
 struct Group {
     writes: String,
+    last_archived: Option<ArchivedWal>,
+    backups: Option<Backups>,
 }
 
 #[derive(PartialEq)]
@@ -130,7 +136,7 @@ enum Advice {
 }
 
 impl Status {
-    fn ask(cluster: &Cluster, site: usize) -> anyhow::Result<Status> {
+    pub fn ask(cluster: &Cluster, site: usize) -> anyhow::Result<Status> {
         let output = regent(cluster, site).args(["status", "-o", "json"]).output()?;
         if matches!(output.status.code(), Some(4..=6)) {
             return Ok(Status::default());
@@ -148,6 +154,19 @@ impl Status {
         self.healthy
             && self.can_write()
             && !self.problem_details.iter().any(|one| repairs.contains(&one.kind))
+    }
+
+    pub fn has(&self, kind: ProblemKind) -> bool {
+        self.problem_details.iter().any(|problem| problem.kind == kind)
+    }
+
+    pub fn last_archived(&self) -> Option<&str> {
+        Some(&self.groups.first()?.last_archived.as_ref()?.file)
+    }
+
+    /// The label of the backup behind "restorable from".
+    pub fn oldest_backup(&self) -> Option<&str> {
+        Some(&self.groups.first()?.backups.as_ref()?.oldest.as_ref()?.label)
     }
 
     fn advice(&self) -> Advice {
@@ -192,7 +211,7 @@ impl Stage {
                 advised_since = Instant::now();
             }
             if let Some((site, _)) = unfinished {
-                if start.elapsed() > WAIT.limit || self.tally.advised > last_command {
+                if start.elapsed() > self.patience || self.tally.advised > last_command {
                     let status = processes::printed(&regent(&self.cluster, site).arg("status").output()?);
                     bail!("the status in {} shows no way out:\n{status}", REGIONS[site]);
                 }

@@ -129,7 +129,7 @@ impl Stage {
         self.cluster.undo(Kind::KillAgent, primary)
     }
 
-    fn failover_line(&self, survivor: usize) -> String {
+    pub fn failover_line(&self, survivor: usize) -> String {
         let lost: Vec<&str> =
             self.regions_except(survivor).into_iter().map(|region| REGIONS[region]).collect();
         format!("failover {GROUP} --lost-region {} --yes", lost.join(" --lost-region "))
@@ -201,7 +201,7 @@ impl Stage {
         self.cluster.undo(plan.fault, site)
     }
 
-    async fn begin_disaster(&mut self, plan: &Plan, survivor: usize) -> anyhow::Result<()> {
+    pub async fn begin_disaster(&mut self, plan: &Plan, survivor: usize) -> anyhow::Result<()> {
         say(format!("{:?}: {} is alone", plan.disaster, REGIONS[survivor]));
         let primary = self.primary().await?;
         self.cluster.cut(&self.border(survivor))?;
@@ -226,7 +226,7 @@ impl Stage {
         Ok(())
     }
 
-    fn end_disaster(&mut self, survivor: usize) -> anyhow::Result<()> {
+    pub fn end_disaster(&mut self, survivor: usize) -> anyhow::Result<()> {
         say("all regions are back");
         for site in 0..self.cluster.regions() {
             if !self.cluster.living().contains(&site) {
@@ -241,7 +241,7 @@ impl Stage {
         Ways::Around(if self.layout == Layout::ThreeRegions { region } else { WEST })
     }
 
-    fn regions_except(&self, region: usize) -> Vec<usize> {
+    pub fn regions_except(&self, region: usize) -> Vec<usize> {
         self.regions().into_iter().filter(|other| *other != region).collect()
     }
 }

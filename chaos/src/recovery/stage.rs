@@ -4,9 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use regent_core::log::replication::{Mode, Policy};
 
 use super::backup;
-use super::episode::{Episode, Interruption, Plan};
+use super::episode::{Disturbance, Episode, Plan};
 use super::ledger::{Evidence, Ledger, Rows, Target, expect_same};
 use super::operator::{Running, Status, say, words};
 use super::tally::Tally;
@@ -27,7 +28,7 @@ pub const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 pub const SOON: Wait = Wait::up_to(Duration::from_secs(20)).every_ms(200);
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Copies and recoveries take both processors of a small machine, and nothing here depends on a short lease.
-const TTL: Duration = Duration::from_secs(1);
+pub const TTL: Duration = Duration::from_secs(1);
 const ATTEMPTS: usize = 5;
 
 /// A *site* is what [`Cluster`] calls a region. With 2+1, the third site is a second node of the first region.
@@ -52,17 +53,27 @@ pub struct Stage {
     pub target: Option<Target>,
     /// Whether this episode forces a failover while the old primary runs.
     pub is_split: bool,
+    /// How long the status may show a problem without advice.
+    pub patience: Duration,
     account: Account,
 }
 
+/// The clients of an episode that is under way.
+pub struct Begun {
+    workload: Workload,
+    first_timeline: u32,
+}
+
 impl Stage {
-    pub fn start(layout: Layout) -> anyhow::Result<Stage> {
+    /// Without a `[backup]` table, the group has a plain archive.
+    pub fn start(layout: Layout, backup_table: String) -> anyhow::Result<Stage> {
         let options = match layout {
             Layout::OneEach => two_regions(2),
             Layout::TwoInEast => two_regions(3),
             Layout::ThreeRegions => Options::over_relays(RoundTrips::even(3, ROUND_TRIP)?),
         };
-        let cluster = Cluster::start(Options { keeps_archive: true, ..options })?;
+        let cluster =
+            Cluster::start(Options { keeps_archive: backup_table.is_empty(), backup_table, ..options })?;
         Ok(Stage {
             history: cluster.new_history()?,
             cluster,
@@ -71,13 +82,14 @@ impl Stage {
             ledger: Ledger::default(),
             target: None,
             is_split: false,
+            patience: WAIT.limit,
             account: Account { user: "demo".into(), password: "demo".into(), database: "postgres".into() },
         })
     }
 
-    pub async fn prepare(&mut self) -> anyhow::Result<()> {
+    pub async fn prepare(&mut self, ttl: Duration) -> anyhow::Result<()> {
         let admin = Admin::of(&self.cluster)?;
-        WAIT.until("creating the group", async || admin.create_group(Some(TTL)).await).await?;
+        WAIT.until("creating the group", async || admin.create_group(Some(ttl)).await).await?;
         self.cluster
             .until("all standbys stream", WAIT.limit, |view| view.is_led() && view.streaming == view.standbys)
             .await?;
@@ -88,8 +100,15 @@ impl Stage {
         }
         self.follow_advice(&self.cluster.living(), Status::is_green).await?;
         let primary = self.primary().await?;
-        as_superuser(&self.cluster, primary, &Table::let_in(&self.account))?;
-        backup::take_first(&self.cluster, primary).await
+        as_superuser(&self.cluster, primary, &Table::let_in(&self.account)).map(drop)
+    }
+
+    /// With this policy, a region that is forced to go on alone takes writes.
+    pub async fn set_mode(&self, mode: Mode) -> anyhow::Result<()> {
+        say(format!("the mode is {mode}"));
+        let admin = Admin::of(&self.cluster)?;
+        SOON.until("setting the mode", async || admin.set_mode(mode, Policy::Proceed).await).await?;
+        WAIT.until("the mode is not in force", async || admin.in_force().await).await
     }
 
     /// Repeats an episode whose command has ended before its interruption, with an earlier one.
@@ -108,6 +127,12 @@ impl Stage {
     }
 
     async fn play_once(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        let begun = self.begin_episode().await?;
+        Box::pin(self.act(plan)).await?;
+        self.end_episode(begun, plan.disturbance()).await
+    }
+
+    pub async fn begin_episode(&mut self) -> anyhow::Result<Begun> {
         self.history.flush()?;
         self.history =
             History::after(self.history.last_id(), &self.cluster.run_dir().path().join("history.jsonl"))?;
@@ -116,9 +141,11 @@ impl Stage {
         let clients = self.regions().into_iter().map(|region| self.cluster.writers(region)).collect();
         let workload = Workload::start_at(Pace::COARSE, clients, &self.account, &self.history);
         self.until_writing(&self.regions()).await?;
-        let first_timeline = self.history.newest_timeline();
+        Ok(Begun { workload, first_timeline: self.history.newest_timeline() })
+    }
 
-        Box::pin(self.act(plan)).await?;
+    pub async fn end_episode(&mut self, begun: Begun, disturbance: Disturbance) -> anyhow::Result<()> {
+        let Begun { workload, first_timeline } = begun;
         self.follow_advice(&self.cluster.living(), Status::is_green).await?;
         self.until_writing(&self.regions()).await?;
         workload.stop().await;
@@ -133,22 +160,26 @@ impl Stage {
             report.shared.is_empty() && (report.late.is_empty() || self.is_split),
             "split brain: {report:?}"
         );
-        self.account_for_rows(plan, first_timeline).await?;
+        self.account_for_rows(disturbance, first_timeline).await?;
         say(format!("healthy, with the primary in {}; {}", REGIONS[self.primary().await?], self.ledger));
         backup::remove_leftovers(&self.cluster)
     }
 
-    async fn account_for_rows(&mut self, plan: &Plan, first_timeline: u32) -> anyhow::Result<()> {
+    async fn account_for_rows(
+        &mut self,
+        disturbance: Disturbance,
+        first_timeline: u32,
+    ) -> anyhow::Result<()> {
         let present = SOON.until("the instances differ", async || self.replicated_rows().await).await?;
         let mut evidence = Evidence { present, ..Evidence::default() };
         if let Some(target) = self.target.take()
             && self.last_replacement().await? != target.last_replacement
         {
-            let may_have_failed_over = plan.has_fault() && plan.interruption == Interruption::Fault;
+            let may_have_failed_over = disturbance == Disturbance::SingleFault;
             evidence.restore = Some((target, backup::replaced_rows(&self.cluster, may_have_failed_over)?));
         }
         ensure!(
-            plan.has_fault()
+            disturbance != Disturbance::None
                 || evidence.restore.is_some()
                 || self.history.newest_timeline() == first_timeline,
             "the primary was replaced without a fault or a restore"
