@@ -116,7 +116,8 @@ pub struct Status {
 
 #[derive(Deserialize)]
 struct Problem {
-    kind: ProblemKind,
+    /// As a word, because the programs may be of a later build.
+    kind: String,
     text: String,
 }
 
@@ -150,14 +151,14 @@ impl Status {
     }
 
     pub fn is_green(&self) -> bool {
-        let repairs = [ProblemKind::Replacing, ProblemKind::Reinitializing];
         self.healthy
             && self.can_write()
-            && !self.problem_details.iter().any(|one| repairs.contains(&one.kind))
+            && !self.has(ProblemKind::Replacing)
+            && !self.has(ProblemKind::Reinitializing)
     }
 
     pub fn has(&self, kind: ProblemKind) -> bool {
-        self.problem_details.iter().any(|problem| problem.kind == kind)
+        self.problem_details.iter().any(|problem| problem.kind == kind.word())
     }
 
     pub fn last_archived(&self) -> Option<&str> {

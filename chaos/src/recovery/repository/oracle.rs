@@ -90,7 +90,7 @@ pub fn expect_one_writer(before: &BTreeSet<String>, after: &BTreeSet<String>) ->
 fn reached(output: &str) -> Option<(u64, u32)> {
     let point = output.lines().find_map(|line| line.split_once("Recovered to: "))?.1;
     let (lsn, rest) = point.split_once(" on timeline ")?;
-    Some((parse_lsn(lsn)?, rest.split([',', ' ']).next()?.parse().ok()?))
+    Some((parse_lsn(lsn)?, rest.split([',', '.', ' ']).next()?.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn a_rehearsal_reaches_the_commits_on_their_timeline() {
         for (output, expected) in [
-            ("Recovered to: 0/5000100 on timeline 10", true),
+            ("Recovered to: 0/5000100 on timeline 10. This is from an older backup", true),
             ("fetching\nRecovered to: 1/0 on timeline 10, last commit at 12:00\ndone", true),
             ("Recovered to: 0/50000FF on timeline 10", false),
             ("Recovered to: 1/0 on timeline 11", false),
