@@ -103,14 +103,24 @@ impl Run {
         if part == Part::History {
             self.begin_timeline().await?;
         }
+        WAIT.every_ms(200)
+            .until_true("a moment without a backup", async || {
+                self.storage.at_once(|| self.harm_if_idle(harm, part, form))
+            })
+            .await
+    }
+
+    /// A backup or an expiry that is under way would write the info files again.
+    fn harm_if_idle(&self, harm: Harm, part: Part, form: Form) -> anyhow::Result<bool> {
+        if is_backing_up(&self.stage.cluster)? {
+            return Ok(false);
+        }
         let contents = self.storage.contents();
-        self.storage.at_once(|| {
-            for file in files::choose(&contents, part, form)? {
-                say(format!("{harm:?}: {}", file.strip_prefix(&contents)?.display()));
-                files::harm(&file, harm)?;
-            }
-            Ok(())
-        })
+        for file in files::choose(&contents, part, form)? {
+            say(format!("{harm:?}: {}", file.strip_prefix(&contents)?.display()));
+            files::harm(&file, harm)?;
+        }
+        Ok(true)
     }
 
     async fn begin_timeline(&mut self) -> anyhow::Result<()> {
@@ -222,6 +232,18 @@ impl Run {
             .await?;
         self.stage.until_writing(&self.stage.regions()).await
     }
+}
+
+/// Whether pgBackRest takes or expires a backup, with a configuration file of this cluster.
+fn is_backing_up(cluster: &Cluster) -> std::io::Result<bool> {
+    let option = format!("--config={}/", cluster.run_dir().path().display());
+    for process in fs::read_dir("/proc")? {
+        let line = fs::read_to_string(process?.path().join("cmdline")).unwrap_or_default();
+        if line.contains(&option) && line.split('\0').any(|word| matches!(word, "backup" | "expire")) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Rebuilds the group, and replaces its rows with one that no client writes.
