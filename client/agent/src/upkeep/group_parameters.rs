@@ -6,10 +6,11 @@
 //! PostgreSQL.
 
 use crate::configuration::config::ConfigError;
-use crate::postgres::Settings;
+use crate::postgres::{Settings, items};
 use crate::{Config, with_causes};
 use regent_core::ids::Revision;
 use regent_core::log::state::Group;
+use regent_core::postgres::service::LIBRARIES;
 use regent_core::postgres::setup::SharedParameters;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,13 +93,16 @@ impl GroupParameters {
         regent_runtime::file::replace(&file(state_dir), &serde_json::to_vec(self)?)
     }
 
-    /// The settings of the configuration, with the parameters of the group that it does not set itself.
+    /// The settings of the configuration, with the parameters of the group that it does not set itself. The
+    /// preloaded libraries of both are loaded.
     pub fn added_to(&self, config: &Config) -> Result<Settings, ConfigError> {
         let mut settings = config.server()?;
         let accepted = self.values.iter().filter(|(name, _)| !self.refused.contains_key(*name));
         for (name, value) in accepted {
-            if settings.parameter(name).is_none() {
-                settings.parameters.insert(name.clone(), value.clone());
+            match settings.parameters.iter_mut().find(|(own, _)| own.eq_ignore_ascii_case(name)) {
+                Some((_, own)) if name == LIBRARIES => *own = merged_libraries(own, value),
+                Some(_) => {}
+                None => drop(settings.parameters.insert(name.clone(), value.clone())),
             }
         }
         // Bounds what the loss of all hosts costs a quiet database.
@@ -108,16 +112,30 @@ impl GroupParameters {
         Ok(settings)
     }
 
+    /// The group's preloaded libraries, as the only parameter.
+    pub fn libraries(&self) -> BTreeMap<String, String> {
+        self.values.get(LIBRARIES).map(|list| (LIBRARIES.to_owned(), list.clone())).into_iter().collect()
+    }
+
     /// What the nodes are told. `altered` are the parameters that ALTER SYSTEM has changed here.
     pub fn report(&self, config: &Config, altered: &[String]) -> SharedParameters {
         let own = |name: &str, value: &str| {
             let mut filed = config.postgres.parameters.iter();
             let filed = filed.find(|(own, _)| own.eq_ignore_ascii_case(name));
-            filed.is_some_and(|(_, own)| own != value) || altered.iter().any(|altered| altered == name)
+            filed.is_some_and(|(_, own)| own != value && name != LIBRARIES)
+                || altered.iter().any(|altered| altered == name)
         };
         let own = self.values.iter().filter(|(name, value)| own(name, value)).map(|(name, _)| name.clone());
         SharedParameters { since: self.since, refused: self.refused.clone(), own: own.collect() }
     }
+}
+
+fn merged_libraries(own: &str, of_group: &str) -> String {
+    let added = items(of_group).filter(|library| items(own).all(|other| other != *library));
+    let mut all: Vec<&str> = items(own).chain(added).collect();
+    // It refuses to be loaded after any other.
+    all.sort_by_key(|library| *library != "citus");
+    all.join(",")
 }
 
 fn file(state_dir: &Path) -> PathBuf {
@@ -194,5 +212,14 @@ mod tests {
         let report = group.report(&config, &["jit".to_owned()]);
         assert_eq!((report.since, report.own), (Revision(7), vec!["jit".to_owned(), "work_mem".to_owned()]));
         assert_eq!(report.refused, group.refused);
+
+        let own = "Shared_Preload_Libraries";
+        std::fs::write(&file, text.replace("Work_Mem = \"8MB\"", &format!("{own} = 'a, b'"))).unwrap();
+        let config = Config::load(&file).unwrap();
+        let mut group = GroupParameters { values: pairs(&[(LIBRARIES, "citus,c,a")]), ..group };
+        assert_eq!(group.added_to(&config).unwrap().parameter(own), Some("citus,a,b,c"));
+        assert!(group.report(&config, &[]).own.is_empty());
+        group.refused = pairs(&[(LIBRARIES, "there is no c")]);
+        assert_eq!(group.added_to(&config).unwrap().parameter(own), Some("a, b"));
     }
 }

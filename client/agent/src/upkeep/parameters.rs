@@ -139,7 +139,8 @@ impl ParameterKeeper {
     async fn change_settings(&mut self) -> Result<(), AgentError> {
         let new = self.configs.borrow_and_update().clone();
         let mut shared = self.group.borrow_and_update().clone();
-        shared.refused.clear();
+        // A library of the group that is missing here must not cost this instance those of its own file.
+        shared.refused = self.server.refused(&shared.libraries()).await?.into_iter().collect();
         let mut settings = shared.added_to(&new)?;
         let refused = self.server.refused(&settings.parameters).await?;
         settings.parameters.retain(|name, _| refused.iter().all(|(other, _)| other != name));
@@ -152,7 +153,7 @@ impl ParameterKeeper {
             format!("postgres.parameters.{name} is left out, because PostgreSQL refuses it: {why}")
         });
         self.refused = Some(own.collect());
-        shared.refused = of_group.into_iter().collect();
+        shared.refused.extend(of_group);
         if shared != self.shared {
             self.shared = shared;
             self.save().await;
