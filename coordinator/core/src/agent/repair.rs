@@ -81,10 +81,10 @@ impl Agent {
     }
 
     /// The primary that a reinit copies. The shell fails the stop of a standby if that copy cannot succeed. The
-    /// database from before a restore or upgrade stops in any case.
+    /// database from before a restore or upgrade stops in any case, and so does an instance that an operator stops.
     pub fn reinit_source(&self) -> Option<Upstream> {
         let is_reinit = self.is_outdated() && !self.group()?.has_replaced_data(self.decisions.me());
-        if is_reinit { self.decisions.primary() } else { None }
+        if is_reinit && !self.decisions.is_to_stay_stopped() { self.decisions.primary() } else { None }
     }
 
     pub(super) fn duty_needs_directory(&self) -> bool {

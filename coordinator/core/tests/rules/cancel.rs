@@ -82,6 +82,10 @@ fn a_standby_whose_copy_is_refused_says_so_while_it_streams_and_is_not_rewound()
         "{report:?}"
     );
 
+    let mut halted = known.clone();
+    halted.stopped.insert(instance("b"));
+    assert_eq!(agent_in("b", &halted).reinit_source(), None, "an operator's stop needs no room");
+
     let mut restored = known.clone();
     restored.repairs.replaced = known.revision;
     assert_eq!(agent_in("b", &restored).reinit_source(), None, "discarded data must not be served");

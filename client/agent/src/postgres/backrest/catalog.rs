@@ -47,7 +47,7 @@ impl Catalog {
         // The codes up to 3 say that all is well, or that there is no stanza or no backup yet.
         if status["code"].as_u64().is_some_and(|code| code > 3) {
             let why = status["message"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
-            return Err(format!("pgBackRest cannot read repo{repository}: {why}"));
+            return Err(format!("pgBackRest cannot read repo{repository}: {why}{}", super::SEE_DAMAGE));
         }
         Catalog::read(stanza, repository).ok_or_else(|| {
             "`pgbackrest info` has an unknown format: install release 2.41 or newer".to_owned()

@@ -23,6 +23,7 @@ const PROGRAM: &str = "pgbackrest";
 /// For all that copies no database. pgBackRest itself gives up on a connection after a minute, and tells why.
 const PATIENCE: Duration = Duration::from_secs(150);
 const LISTING_PATIENCE: Duration = Duration::from_secs(1_800);
+const SEE_DAMAGE: &str = ". If its info files are lost or damaged, see docs/backup.md#damaged-backups";
 const MOST_WARNINGS: usize = 20;
 /// The first release of pgBackRest for each of the later versions of PostgreSQL.
 const FIRST_RELEASES: [(u32, [u32; 3]); 3] = [(16, [2, 46, 0]), (17, [2, 53, 1]), (18, [2, 55, 0])];
@@ -65,7 +66,8 @@ impl Server {
         command: &str,
     ) -> Result<(), PostgresError> {
         tracing::info!("running pgbackrest {command}");
-        run(self.unlocked(repository, command).timeout(PATIENCE)).await.map(drop)
+        let changed = run(self.unlocked(repository, command).timeout(PATIENCE)).await;
+        changed.map(drop).map_err(|error| PostgresError::Backup(format!("{command}: {error}{SEE_DAMAGE}")))
     }
 
     pub(crate) async fn back_up(
