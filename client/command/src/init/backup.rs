@@ -18,6 +18,10 @@ impl Backup {
         self.0.problems().into_iter().map(|(key, what)| (key, what.to_owned())).collect()
     }
 
+    pub fn directory(&self) -> Option<&str> {
+        self.0.directory.as_deref()
+    }
+
     pub fn agent_table(&self) -> String {
         let mut table = self.0.clone();
         table.s3_secret_file = table.s3_secret_file.map(|_| format!("/etc/regent/{SECRET}"));

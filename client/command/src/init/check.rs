@@ -2,7 +2,8 @@
 
 use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
-use super::{access, databases, edge, overrides, sizing, survival};
+use super::departures::Departures;
+use super::{access, databases, edge, overrides, sizing, software, survival};
 use ipnet::IpNet;
 use regent_config::{Problem, Problems};
 use regent_core::ids::{BadName, GroupName};
@@ -20,6 +21,7 @@ pub fn check(
     cluster: &Cluster,
     previous: Option<&Cluster>,
     issued: &[Certificate],
+    departures: &Departures,
 ) -> Result<Vec<Problem>, Problems> {
     let mut check = Check { cluster, problems: Vec::new(), warnings: Vec::new() };
     check.settings();
@@ -38,6 +40,8 @@ pub fn check(
     access::check(&mut check);
     edge::check(&mut check);
     overrides::check(&mut check);
+    software::check(&mut check);
+    departures.check(&mut check);
     if let Some(previous) = previous {
         check.changes(previous);
         check.renamed_hosts(previous, issued);
@@ -277,23 +281,21 @@ impl Check<'_> {
         }
     }
 
-    /// A machine's data belongs to one node ID and one instance name.
+    /// A machine's database belongs to one instance name. A new node ID replaces the node.
     fn renamed_hosts(&mut self, previous: &Cluster, issued: &[Certificate]) {
         let cluster = self.cluster;
-        for (index, host) in cluster.hosts.iter().enumerate() {
-            for program in host.programs().filter(|program| matches!(program, Program::Node | Program::Agent))
-            {
-                let before = previous.running(program).find(|before| before.address == host.address);
-                let Some(Ok(old)) = before.map(|before| previous.holder(before, program)) else { continue };
-                let name = name_of(&old);
-                let is_renamed = cluster.holder(host, program).is_ok_and(|new| name_of(&new) != name);
-                if is_renamed && issued.iter().any(|certificate| certificate.name == name) {
-                    let what = format!(
-                        "this machine has the data of {old}: keep its name and node ID. To rebuild it from empty \
-                         directories, run `regent pki revoke {name}` first"
-                    );
-                    self.report(&format!("hosts.{index}"), what);
-                }
+        let program = Program::Agent;
+        for (index, host) in cluster.hosts.iter().enumerate().filter(|(_, host)| host.runs(program)) {
+            let before = previous.running(program).find(|before| before.address == host.address);
+            let Some(Ok(old)) = before.map(|before| previous.holder(before, program)) else { continue };
+            let name = name_of(&old);
+            let is_renamed = cluster.holder(host, program).is_ok_and(|new| name_of(&new) != name);
+            if is_renamed && issued.iter().any(|certificate| certificate.name == name) {
+                let what = format!(
+                    "this machine has the data of {old}: keep its name. To rebuild it from empty directories under \
+                     another, run `regent pki revoke {name}` first"
+                );
+                self.report(&format!("hosts.{index}"), what);
             }
         }
     }

@@ -3,6 +3,7 @@
 use super::access::Rule;
 use super::backup::Backup;
 use super::databases::{Database, Role};
+use super::drill;
 use super::edge::{Dns, Purge};
 use super::sizing::Memory;
 use ipnet::IpNet;
@@ -66,6 +67,11 @@ pub struct Cluster {
     pub roles: Vec<Role>,
     #[serde(default)]
     pub databases: Vec<Database>,
+    /// Debian packages for each host with PostgreSQL.
+    #[serde(default, deserialize_with = "regent_config::list")]
+    pub extension_packages: Vec<String>,
+    /// Of the `databases` that are created.
+    pub locale: Option<String>,
     #[serde(default)]
     pub access: Vec<Rule>,
     pub backup: Option<Backup>,
@@ -208,17 +214,29 @@ impl Host {
 }
 
 impl Cluster {
+    /// Reads a cluster file, or that of a drill.
     pub fn load(file: &Path) -> Result<Cluster, Problems> {
         let bytes = std::fs::read(file).map_err(|error| unreadable(file, error))?;
-        let document = Document::parse(&file.display().to_string(), &bytes, EXAMPLES)?;
+        match decode(&bytes).parse::<DocumentMut>() {
+            Ok(source) if source.contains_key(drill::KEY) => {
+                drill::load(file, &document(file, &bytes)?, &source)
+            }
+            _ => Cluster::parse(file, &bytes),
+        }
+    }
+
+    pub fn load_plain(file: &Path) -> Result<Cluster, Problems> {
+        Cluster::parse(file, &std::fs::read(file).map_err(|error| unreadable(file, error))?)
+    }
+
+    pub fn parse(file: &Path, bytes: &[u8]) -> Result<Cluster, Problems> {
+        let document = document(file, bytes)?;
         let source =
-            decode(&bytes).parse::<DocumentMut>().map_err(|error| unreadable(file, error.message()))?;
+            decode(bytes).parse::<DocumentMut>().map_err(|error| unreadable(file, error.message()))?;
         let mut cluster = Cluster { source, places: document.places(), ..document.read()? };
-        // Addresses are compared as text, with each other and with certificates.
         for address in cluster.hosts.iter_mut().map(|host| &mut host.address).chain(&mut cluster.proxy_names)
         {
-            *address =
-                address.parse::<IpAddr>().map_or_else(|_| address.to_ascii_lowercase(), |ip| ip.to_string());
+            *address = canonical(address);
         }
         Ok(cluster)
     }
@@ -321,6 +339,15 @@ impl Cluster {
             }
         })
     }
+}
+
+/// Addresses are compared as text, with each other and with certificates.
+pub fn canonical(address: &str) -> String {
+    address.parse::<IpAddr>().map_or_else(|_| address.to_ascii_lowercase(), |ip| ip.to_string())
+}
+
+fn document(file: &Path, bytes: &[u8]) -> Result<Document, Problems> {
+    Document::parse(&file.display().to_string(), bytes, EXAMPLES)
 }
 
 fn unreadable(file: &Path, error: impl std::fmt::Display) -> Problem {

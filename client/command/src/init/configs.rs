@@ -3,6 +3,7 @@
 
 use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
+use super::departures::Departures;
 use super::{access, edge, sizing};
 use toml_edit::{DocumentMut, Item, TableLike, TomlError};
 
@@ -12,13 +13,14 @@ const VERIFIED: &str = r#"{ sslmode = "verify-full", sslrootcert = "/etc/regent/
 /// `certificate` is the name of the program's certificate, like `node.1`.
 pub fn render(
     cluster: &Cluster,
+    departures: &Departures,
     host: &Host,
     program: Program,
     certificate: &str,
 ) -> Result<String, TomlError> {
     let specific = match program {
         Program::Node => node(cluster, host),
-        Program::Agent => agent(cluster, host, certificate),
+        Program::Agent => agent(cluster, departures, host, certificate),
         Program::Proxy => proxy(cluster, host),
         Program::Dns => name_server(cluster, host),
         Program::Purge => purger(cluster, host),
@@ -90,7 +92,7 @@ peers = {peers}
     )
 }
 
-fn agent(cluster: &Cluster, host: &Host, certificate: &str) -> String {
+fn agent(cluster: &Cluster, departures: &Departures, host: &Host, certificate: &str) -> String {
     let port = cluster.postgres_port();
     let is_union = cluster.layout == Layout::Union;
     let mut text = format!(
@@ -129,7 +131,8 @@ ssl_cert_file = "/etc/regent/{certificate}.pem"
 ssl_key_file = "/etc/regent/{certificate}.key"
 "#
     );
-    if is_union || cluster.has(Program::Purge) {
+    // Subscribers may have come to rely on it, and PostgreSQL does not start below it with a logical slot.
+    if is_union || cluster.has(Program::Purge) || departures.has(Program::Purge) {
         text += "wal_level = \"logical\"\n";
     }
     if cluster

@@ -87,7 +87,7 @@ pub fn script(cluster: &Cluster, pki: &Path) -> Result<String, Failure> {
             );
         }
     }
-    text.extend(cluster.databases.iter().map(database_steps));
+    text.extend(cluster.databases.iter().map(|database| database_steps(database, cluster.locale.as_deref())));
     text.extend(
         cluster.databases.iter().filter(|database| !database.extensions.is_empty()).map(extension_steps),
     );
@@ -110,37 +110,69 @@ SELECT NOT EXISTS (SELECT FROM {rows}) AS is_needed \gset
     )
 }
 
+/// Prints `kept: WHAT` if one of `rows` exists.
+fn kept(rows: &str, what: &str) -> String {
+    format!(
+        "SELECT EXISTS (SELECT FROM {rows}) AS is_other \\gset\n\\if :is_other\n    \\echo 'kept: {what}'\n\\endif\n"
+    )
+}
+
+/// Only a role with the key `login` is changed once it exists: somebody may have locked it on purpose.
 fn role_steps(role: &Role, pki: &Path) -> Result<String, Failure> {
     let name = &role.name;
     let row = format!("pg_authid WHERE rolname = '{name}'");
-    let mut text = step(&row, &format!("role {name} exists"), &format!("CREATE ROLE \"{name}\""));
-    if role.can_log_in() {
-        let file = role.password_file();
-        let verifier = secrets::verifier(&pki.join(&file))?;
-        // Applications may depend on how an existing role logs in.
-        let in_use = format!("{row} AND (rolcanlogin OR rolpassword IS NOT NULL)");
-        text += &format!(
-            "SELECT EXISTS (SELECT FROM {in_use} AND rolpassword IS DISTINCT FROM '{verifier}') AS is_other \\gset\n\
-             \\if :is_other\n    \\echo 'kept: the password of role {name}, which may differ from pki/{file}'\n\\endif\n"
-        );
-        text += &step(
-            &in_use,
-            &format!("role {name} has the password in pki/{file}"),
-            &format!("ALTER ROLE \"{name}\" PASSWORD '{verifier}'"),
-        );
+    let create = format!("CREATE ROLE \"{name}\"");
+    if !role.can_log_in() {
+        return Ok(step(&row, &format!("role {name} exists"), &create) + &login_step(name, &row, false));
     }
-    let option = if role.can_log_in() { "LOGIN" } else { "NOLOGIN" };
-    text += &step(
-        &format!("{row} HAVING coalesce(bool_or(rolcanlogin), false) = {}", role.can_log_in()),
-        &format!("role {name} has {option}"),
-        &format!("ALTER ROLE \"{name}\" {option}"),
+    let file = role.password_file();
+    let verifier = secrets::verifier(&pki.join(&file))?;
+    let password = format!("the password in pki/{file}");
+    // Applications may depend on how an existing role logs in.
+    let in_use = format!("{row} AND (rolcanlogin OR rolpassword IS NOT NULL)");
+    let mut text = kept(
+        &format!("{in_use} AND rolpassword IS DISTINCT FROM '{verifier}'"),
+        &format!("the password of role {name}, which may differ from pki/{file}"),
     );
-    Ok(text)
+    if role.login.is_none() {
+        text += &step(
+            &row,
+            &format!("role {name} exists, with {password}"),
+            &format!("{create} LOGIN PASSWORD '{verifier}'"),
+        );
+        let locked = format!("the NOLOGIN of role {name}: to lift it, set login = true");
+        return Ok(text + &kept(&format!("{row} AND NOT rolcanlogin"), &locked));
+    }
+    text += &step(&row, &format!("role {name} exists"), &create);
+    text += &step(
+        &in_use,
+        &format!("role {name} has {password}"),
+        &format!("ALTER ROLE \"{name}\" PASSWORD '{verifier}'"),
+    );
+    Ok(text + &login_step(name, &row, true))
 }
 
-fn database_steps(Database { name, owner, .. }: &Database) -> String {
+fn login_step(name: &str, row: &str, can_log_in: bool) -> String {
+    let option = if can_log_in { "LOGIN" } else { "NOLOGIN" };
+    step(
+        &format!("{row} HAVING coalesce(bool_or(rolcanlogin), false) = {can_log_in}"),
+        &format!("role {name} has {option}"),
+        &format!("ALTER ROLE \"{name}\" {option}"),
+    )
+}
+
+fn database_steps(Database { name, owner, .. }: &Database, locale: Option<&str>) -> String {
     let row = format!("pg_database WHERE datname = '{name}'");
-    let mut text = step(&row, &format!("database {name} exists"), &format!("CREATE DATABASE \"{name}\""));
+    let options = locale.map_or_else(String::new, |locale| format!(" TEMPLATE template0 LOCALE '{locale}'"));
+    let mut text =
+        step(&row, &format!("database {name} exists"), &format!("CREATE DATABASE \"{name}\"{options}"));
+    if let Some(locale) = locale {
+        // A locale has several spellings, such as en_US.utf8.
+        let other =
+            format!("{row} AND lower(replace(datcollate, '-', '')) <> lower(replace('{locale}', '-', ''))");
+        text +=
+            &kept(&other, &format!("the locale of database {name}, which only a dump and restore changes"));
+    }
     if let Some(owner) = owner {
         text += &step(
             &format!("{row} AND datdba = to_regrole('\"{owner}\"')"),

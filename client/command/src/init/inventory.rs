@@ -2,14 +2,41 @@
 //! template in it.
 
 use super::cluster::{Cluster, Host, Program};
+use super::departures::{Departure, Departures};
 use regent_config::HttpListen;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub fn ansible(cluster: &Cluster) -> String {
-    let hosts: BTreeMap<_, _> =
-        cluster.hosts.iter().map(|host| (host.name(), host_variables(cluster, host))).collect();
-    format!("{:#}\n", json!({ "regent": { "vars": { "regent_layout": cluster.layout }, "hosts": hosts } }))
+/// The group `regent_removed` has the machines that have left the file. `regent_departures` names the certificates of
+/// the programs that the playbook has to stop on a host.
+pub fn ansible(cluster: &Cluster, departures: &Departures) -> String {
+    let mut hosts = BTreeMap::new();
+    for host in &cluster.hosts {
+        let mut variables = host_variables(cluster, host);
+        let own = departures.pending().filter(|one| one.address == host.address || one.host == host.name());
+        variables["regent_departures"] = own.map(|one| one.certificate.as_str()).collect();
+        hosts.insert(host.name(), variables);
+    }
+    let mut machines: BTreeMap<&str, Vec<&Departure>> = BTreeMap::new();
+    for one in departures.pending().filter(|one| cluster.hosts.iter().all(|host| host.address != one.address))
+    {
+        machines.entry(&one.address).or_default().push(one);
+    }
+    let mut removed = BTreeMap::new();
+    for (address, own) in machines {
+        let mut name = own[0].host.clone();
+        while hosts.contains_key(name.as_str()) || removed.contains_key(&name) {
+            name += "-removed";
+        }
+        let certificates: Value = own.iter().map(|one| one.certificate.as_str()).collect();
+        removed.insert(name, json!({ "ansible_host": address, "regent_departures": certificates }));
+    }
+    let variables = json!({ "regent_layout": cluster.layout });
+    let groups = json!({
+        "regent": { "vars": variables, "hosts": hosts },
+        "regent_removed": { "vars": variables, "hosts": removed },
+    });
+    format!("{groups:#}\n")
 }
 
 fn host_variables(cluster: &Cluster, host: &Host) -> Value {

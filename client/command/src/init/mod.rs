@@ -3,11 +3,12 @@
 //! ```text
 //! pki/              the CA, certificates, token and passwords: only certificates are ever replaced
 //! applied.toml      the cluster file of the last complete run
+//! departures.json   the programs that have left the file, for the playbook to remove
 //! hosts/NAME/       `setup` and `etc/` for one host
 //! admin.env, create-groups, proxy-role.sql, database.sql, purge.sql, inventory.json, prometheus-targets.json
 //! ```
 //!
-//! All but the first two follow from the cluster file and `pki/`, so an interrupted run can be repeated.
+//! All but the first three follow from the cluster file and `pki/`, so an interrupted run can be repeated.
 
 mod access;
 mod backup;
@@ -16,18 +17,22 @@ mod check;
 mod cluster;
 mod configs;
 mod databases;
+mod departures;
+mod drill;
 mod edge;
 mod inventory;
 mod overrides;
 mod scripts;
 mod secrets;
 mod sizing;
+mod software;
 mod survival;
 
 pub use certificates::renew;
 
 use crate::print::{Failure, Outcome, Session};
 use cluster::{Cluster, Host, Layout, Program};
+use departures::{Departure, Departures};
 use regent_config::Problems;
 use regent_pki::{Authority, PkiError, REVOKED, name_of};
 use regent_runtime::file::replace_as;
@@ -86,6 +91,13 @@ pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outc
             }
         }
     }
+    let departing: Vec<_> = output.departures.pending().map(Departure::describe).collect();
+    if !departing.is_empty() {
+        session.remark(&format!(
+            "regent: the playbook will remove {}: see docs/maintenance.md#remove-a-host",
+            departing.join(", ")
+        ))?;
+    }
     session.answer(&hosts, || summary(&hosts, &dir))
 }
 
@@ -101,14 +113,15 @@ fn summary(hosts: &[HostView<'_>], dir: &Path) -> String {
     table(hosts)
         + &format!(
             "Run the playbook, or copy each new or changed directory to its host and run its `setup` there: see docs/install.md.\n\
-         Back up {}, and keep it off the hosts.\n",
-            dir.join("pki").display()
+         Back up the cluster file and all of {}, and keep them off the hosts: they have the keys, also to the backups.\n",
+            dir.display()
         )
 }
 
 struct Output<'a> {
     cluster: &'a Cluster,
     previous: Option<Cluster>,
+    departures: Departures,
     dir: &'a Path,
     pki: PathBuf,
     backup_files: Vec<(&'static str, String)>,
@@ -145,7 +158,8 @@ impl<'a> Output<'a> {
             Err(error) => return Err(error.into()),
         };
         let issued = authority.as_ref().map_or(Ok(Vec::new()), certificates::current)?;
-        for warning in check::check(cluster, previous.as_ref(), &issued)? {
+        let departures = Departures::find(dir, cluster, previous.as_ref())?;
+        for warning in check::check(cluster, previous.as_ref(), &issued, &departures)? {
             session.remark(&format!("regent: warning: {warning}"))?;
         }
         let backup_files =
@@ -155,7 +169,7 @@ impl<'a> Output<'a> {
         secrets::create(cluster, &pki)?;
         certificates::issue(&authority, cluster, previous.as_ref())?;
         certificates::renew_due(&authority, cluster, session)?;
-        Ok(Output { cluster, previous, dir, pki, backup_files })
+        Ok(Output { cluster, previous, departures, dir, pki, backup_files })
     }
 
     /// The contents of the host's `/etc/regent`. It gets only the secrets of its own programs.
@@ -175,7 +189,8 @@ impl<'a> Output<'a> {
             for name in own.iter().map(String::as_str).chain(shared.iter().copied()) {
                 files.insert(name.to_owned(), read(&self.pki.join(name))?);
             }
-            let config = configs::render(self.cluster, host, program, &certificate).map_err(invalid)?;
+            let config = configs::render(self.cluster, &self.departures, host, program, &certificate)
+                .map_err(invalid)?;
             files.insert(format!("{}.toml", program.name()), config);
             files.insert(format!("{}.token", program.name()), read(&self.pki.join(TOKEN))?);
         }
@@ -232,12 +247,14 @@ impl<'a> Output<'a> {
             }
             None => false,
         };
+        // Before `applied.toml`, which is the only other record of them.
+        self.departures.save(self.dir)?;
         for (name, text, mode) in [
             ("admin.env", scripts::admin_env(self.cluster, &pki, &admin), PRIVATE),
             ("create-groups", scripts::create_groups(self.cluster), EXECUTABLE),
             ("proxy-role.sql", scripts::proxy_role(&secrets::verifier(&pki.join(PROXY_PASSWORD))?), PRIVATE),
             ("database.sql", databases::script(self.cluster, &pki)?, PRIVATE),
-            ("inventory.json", inventory::ansible(self.cluster), PRIVATE),
+            ("inventory.json", inventory::ansible(self.cluster, &self.departures), PRIVATE),
             ("prometheus-targets.json", inventory::prometheus(self.cluster), PRIVATE),
             (APPLIED, self.cluster.source.to_string(), PRIVATE),
         ] {

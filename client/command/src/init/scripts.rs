@@ -1,5 +1,6 @@
 //! The scripts that put the generated files to use.
 
+use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
 use super::configs::NODE_PORT;
 use super::secrets::UNRECORDED;
@@ -10,6 +11,12 @@ pub fn setup(cluster: &Cluster, host: &Host) -> String {
     include_str!("setup.sh")
         .replace("@PROGRAMS@", &programs.join(" "))
         .replace("@MAJOR@", &cluster.postgres.to_string())
+        .replace("@EXTENSIONS@", &cluster.extension_packages.join(" "))
+        .replace("@LOCALE@", cluster.locale.as_deref().unwrap_or_default())
+        .replace(
+            "'@BACKUPS@'",
+            &quoted(cluster.backup.as_ref().and_then(Backup::directory).unwrap_or_default()),
+        )
 }
 
 /// `pki` is an absolute path, and `admin` the name of a certificate in it.

@@ -13,6 +13,9 @@ umask 022
 
 programs='@PROGRAMS@'
 major=@MAJOR@
+extensions='@EXTENSIONS@'
+locale='@LOCALE@'
+backups='@BACKUPS@'
 etc=/etc/regent
 # UNIT.reload and UNIT.restart name the process that still needs this, so an interrupted run can be repeated.
 pending=/run/regent-setup
@@ -26,6 +29,8 @@ mark() { is_check || { mkdir -p "$pending" && process >"$pending/$unit.$1"; }; }
 is_marked() { [ "$(cat "$pending/$unit.$1" 2>/dev/null)" = "$(process)" ]; }
 version_of() { dpkg-query -Wf '${db:Status-Status} ${Version}' "$1" 2>/dev/null | sed -n 's/^installed //p'; }
 is_new_package() { case "$new_packages " in *" $1 "*) ;; *) false ;; esac; }
+has_postgres() { [ -e agent.toml ]; }
+data_dir_in() { sed -n "s/^data_dir *= *[\"']\(.*\)[\"'].*/\1/p" "$1"; }
 
 # Describes a program. `fixed` matches the keys that a reload does not apply.
 choose() {
@@ -64,6 +69,75 @@ check_files() {
     done
 }
 
+# The playbook must know of a node that would start empty: the cluster may have had one with its ID.
+inspect_node() {
+    id=$(sed -n 's/^node *= *//p' node.toml)
+    data=$(data_dir_in node.toml)
+    owner=$(sed -n 's/.*"node_id": *\([0-9]*\).*/\1/p' "$data/identity.json" 2>/dev/null) || true
+    [ "$owner" != "$id" ] || return 0
+    # The environment may give a running node another directory.
+    if grep -qsx "node = $id" "$etc/node.toml" && systemctl is-active --quiet regentd; then return; fi
+    [ -z "$owner" ] || is_check ||
+        fail "$data has the data of node $owner, not $id: use the playbook, or see docs/troubles.md#replacing-a-node"
+    echo "create node $id"
+}
+
+check_data_dir() {
+    parent=$(dirname "$(data_dir_in agent.toml)")
+    [ -d "$parent" ] || [ "$parent" = /var/lib/postgresql ] ||
+        fail "$parent, the parent of data_dir, does not exist: mount or create it"
+}
+
+# Only for a directory that is new to this host. Later the status reports it, and storage that hangs holds up no change.
+has_new_backups() { [ -n "$backups" ] && differs_in directory; }
+backup_owner() { find "$backups/" -maxdepth 1 ! -uid 0 -printf '%U %G\n' -quit 2>/dev/null; }
+
+# Debian would give it the next free UID, which differs between hosts. They share the backups, so it must not.
+create_postgres() {
+    if is_check || getent passwd postgres >/dev/null; then return; fi
+    ids=$(backup_owner) || true
+    ids=${ids:-543 543}
+    if getent passwd "${ids% *}" >/dev/null; then return; fi
+    getent group postgres >/dev/null || groupadd --system --gid "${ids#* }" postgres 2>/dev/null || groupadd --system postgres
+    useradd --system --uid "${ids% *}" --gid postgres --home-dir /var/lib/postgresql --shell /bin/bash postgres
+}
+
+check_backups() {
+    if is_check; then return; fi
+    if grep -qx 'read_only *= *true' agent.toml; then
+        right=r
+    else
+        right=w
+        # An empty directory on the root file system may be a mount point whose storage is missing.
+        if [ "$(find "$backups/" -maxdepth 0 -uid 0 -empty ! -perm -o+w 2>/dev/null)" ] &&
+            [ "$(findmnt -no TARGET -T "$backups")" != / ]; then
+            chown postgres: "$backups/" || true
+        fi
+        runuser -u postgres -- mkdir -p "$backups" 2>/dev/null || true
+    fi
+    [ -d "$backups" ] || fail "the backup directory $backups does not exist: mount or create it"
+    for path in "$backups" "$backups/archive" "$backups/backup"; do
+        [ ! -e "$path" ] || runuser -u postgres -- test "-$right" "$path" ||
+            fail "postgres (UID $(id -u postgres)) cannot use $path, which belongs to UID $(stat -Lc %u "$path"):" \
+                "mount the shared storage, give it to postgres, and give postgres the same UID on all hosts"
+    done
+}
+
+has_locale() { locale -a | tr -d - | grep -qixF "$(echo "$locale" | tr -d -)"; }
+
+install_locale() {
+    if [ -z "$locale" ] || has_locale; then return; fi
+    echo "generate $locale"
+    has_new_locale=true
+    if is_check; then return; fi
+    [ -e "/usr/share/i18n/locales/${locale%.*}" ] || fail "there is no locale $locale: see /usr/share/i18n/SUPPORTED"
+    grep -qsxF "$locale UTF-8" /etc/locale.gen || echo "$locale UTF-8" >>/etc/locale.gen
+    mkdir -p "$pending"
+    touch "$pending/locale"
+    locale-gen --keep-existing >&2
+    has_locale || fail "locale-gen has not generated $locale: see its output"
+}
+
 # Only the files of packages that differ are opened, so the playbook need not send the others.
 install_packages() {
     names=regent
@@ -85,9 +159,15 @@ install_packages() {
         echo "install pgbackrest"
         set -- "$@" pgbackrest
     fi
+    for name in $extensions; do
+        if has_postgres && [ -z "$(version_of "$name")" ]; then
+            echo "install $name"
+            set -- "$@" "$name"
+        fi
+    done
     if [ $# = 0 ] || is_check; then return; fi
     apt-get update -q >&2 || echo "setup: continuing with the old package lists" >&2
-    DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends \
+    DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends --no-remove -o APT::Cmd::Pattern-Only=true \
         -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "$@" >&2
 }
 
@@ -177,11 +257,13 @@ set_up_program() {
 due() { if is_check; then echo "restart $1"; else echo "note: $1 needs a restart"; fi; }
 
 inspect_postgres() {
-    data=$(sed -n "s/^data_dir *= *[\"']\(.*\)[\"'].*/\1/p" agent.toml)
+    data=$(data_dir_in agent.toml)
     [ -e "$data/PG_VERSION" ] || return 0
     echo "keep $data"
     maps=/proc/$(head -1 "$data/postmaster.pid" 2>/dev/null)/maps || return 0
-    if grep -qsE '/(postgres|regent_gate\.so) \(deleted\)$' "$maps" ||
+    # A running server does not find a new locale.
+    if $has_new_locale || [ "$(find "$pending/locale" -newer "$data/postmaster.opts" 2>/dev/null)" ] ||
+        grep -qsE '/(postgres|regent_gate\.so) \(deleted\)$' "$maps" ||
         { is_new_package "postgresql-$major-regent" && grep -qsF "/postgresql/$major/" "$maps"; }; then
         due postgres
     fi
@@ -191,7 +273,7 @@ note_leftovers() {
     for program in node agent proxy dns purge; do
         choose "$program"
         if [ ! -e "$config" ] && [ -e "$etc/.$config.generated" ] && is_active; then
-            echo "note: $unit runs, but has left the cluster file: see docs/init.md#add-a-host-or-change-the-file"
+            echo "note: $unit runs, but has left the cluster file: see docs/maintenance.md#remove-a-host"
         fi
     done
 }
@@ -212,7 +294,7 @@ restart() {
     fail "no new proxy has taken over: see \`journalctl -u $unit\`"
 }
 
-mode='' packages='' new_packages=''
+mode='' packages='' new_packages='' has_new_locale=false
 case ${1:-} in --*) mode=$1 && shift ;; esac
 [ "$(id -u)" = 0 ] || fail "run this as root (for the playbook: --user root, or --become)"
 case $mode,$# in
@@ -227,10 +309,20 @@ cd "$(dirname "$(realpath "$0")")/etc"
     fail "$etc/ca.pem has another CA: run \`regent init\` with the cluster's original directory, or append the new CA to that file"
 if [ "$mode" = --certificates ]; then copy_certificates; exit; fi
 check_files
+[ ! -e node.toml ] || inspect_node
+if has_postgres; then
+    choose agent
+    check_data_dir
+    if has_new_backups; then create_postgres; fi
+fi
 install_packages
+if has_postgres; then
+    if has_new_backups; then check_backups; fi
+    install_locale
+fi
 [ -e "$etc/ca.pem" ] || copy write root 644 ca.pem
 if is_changed revoked.pem; then copy write root 644 revoked.pem; fi
 copy_certificates
 for program in $programs; do set_up_program; done
-[ ! -e agent.toml ] || inspect_postgres
+if has_postgres; then inspect_postgres; fi
 note_leftovers

@@ -2,6 +2,7 @@
 
 use super::fixture::{PLAIN, Ran, regent_at};
 use regent_command::Exit;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -159,7 +160,6 @@ async fn what_would_break_existing_hosts_is_refused() {
         ("10.1.0.10", "10.1.0.99", "regent pki revoke node.1"),
         ("\"eu\"", "\"asia\"", "node.3 was issued to"),
         ("node = 2", "node = 2, name = 'w'", "has the data of"),
-        ("node = 3", "node = 4", "has the data of"),
         ("orders", "sales", "would rename"),
     ] {
         init(dir.path(), &FILE.replace(from, to)).await.expect_message(Exit::Usage, part);
@@ -171,4 +171,100 @@ async fn what_would_break_existing_hosts_is_refused() {
     init(dir.path(), &stricter).await.expect_message(Exit::Ok, "changes no existing group");
     fs::remove_file(output.join("pki/replication.password")).unwrap();
     init(dir.path(), FILE).await.expect_message(Exit::Refused, "restore it from your backup");
+}
+
+fn inventory(dir: &Path) -> Value {
+    fs::read_to_string(dir.join("shop/inventory.json")).unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn what_leaves_the_file_is_recorded_until_it_is_removed_or_put_back() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    init(dir, FILE).await.expect_message(Exit::Ok, "");
+    let moved = FILE.replace("\"FD00:0::3\", node = 3", "'fd00::4', node = 4");
+    init(dir, &moved).await.expect_message(Exit::Ok, "will remove node 3:");
+    let edited = moved.replace("node = 1, run = [\"postgres\", \"proxy\"]", "node = 5");
+    init(dir, &edited)
+        .await
+        .expect_message(Exit::Ok, "remove node 3, node 1, instance orders-east, the proxy of east:");
+    assert_eq!(
+        inventory(dir)["regent_removed"]["hosts"],
+        json!({ "eu-removed": { "ansible_host": "fd00::3", "regent_departures": ["node.3"] } })
+    );
+    assert_eq!(
+        inventory(dir)["regent"]["hosts"]["east"]["regent_departures"],
+        json!(["node.1", "agent.orders.orders-east", "reader.proxy-east"])
+    );
+
+    let put_back = moved.replace("node = 1", "node = 5");
+    init(dir, &put_back).await.expect_message(Exit::Ok, "will remove node 3, node 1:");
+    let record = dir.join("shop/departures.json");
+    fs::write(&record, fs::read_to_string(&record).unwrap().replace("false", "true")).unwrap();
+    assert_eq!(init(dir, &put_back).await.err.matches("will remove").count(), 0);
+    assert_eq!(inventory(dir)["regent_removed"]["hosts"], json!({}));
+    init(dir, &moved).await.expect_message(Exit::Usage, "node 1 was given up");
+}
+
+const DRILL: &str = "drill_of = '../cluster.toml'\n[[hosts]]\nregion = 'lab'\naddress = '10.9.0.1'\nnode = 1\n\
+                     run = ['postgres', 'proxy']\n";
+
+#[tokio::test]
+async fn a_drill_has_the_backups_and_nothing_else_that_leads_to_the_original() {
+    let original = tempfile::tempdir().unwrap();
+    let dir = original.path().join("drill");
+    fs::create_dir(&dir).unwrap();
+    fs::write(original.path().join("s3"), "secret").unwrap();
+    let tables = r#"proxy_names = ["lb.original.example"]
+purge = { database = "shop", tables = ["t"], caches = [{ kind = "varnish", url = "http://original.example/" }] }
+[backup]
+s3_url = "https://s3.example/b"
+s3_region = "r"
+s3_key = "k"
+s3_secret_file = "s3"
+[agent]
+hooks.after_role_change = "move-address original.example"
+routes.orders-lab = "original.example:5432"
+[agent.postgres.parameters]
+work_mem = "9MB" # more
+Recovery_End_Command = "ssh original.example"
+max_logical_replication_workers = 8
+"#;
+    init(original.path(), FILE).await.expect_message(Exit::Ok, "");
+    init(&dir, DRILL).await.expect_message(Exit::Usage, "nothing to restore");
+    let text = FILE.replace("\"proxy\"", "\"proxy\", \"purge\"") + tables;
+    init(original.path(), &text).await.expect_message(Exit::Ok, "");
+    let before = files_in(&original.path().join("shop"));
+    for (from, to, part) in [
+        ("10.9.0.1", "DB.example.com", "cluster.toml:4:"),
+        ("10.9.0.1", "fd00:0:0::3", "host eu of the original"),
+        ("'proxy'", "'dns'", "must not answer"),
+        ("[[hosts]]", "cluster = 'shop'\n[[hosts]]", "no such key"),
+        ("../", "", "drill_of"),
+    ] {
+        init(&dir, &DRILL.replace(from, to)).await.expect_message(Exit::Usage, part);
+    }
+    for _ in 0..2 {
+        init(&dir, DRILL).await.expect_message(Exit::Ok, "");
+    }
+    let output = dir.join("shop-drill");
+    let secrets = ["ca.pem", "replication.password", "proxy.password", "token"]
+        .map(|name| before[&original.path().join("shop/pki").join(name)].as_str());
+    for (path, text) in files_in(&output) {
+        for part in ["original.example", "10.1.0.10", "db.example.com", "fd00"].iter().chain(&secrets) {
+            assert!(!text.contains(part), "{} has {part}", path.display());
+        }
+    }
+    let etc = output.join("hosts/lab/etc");
+    let agent: DocumentMut = fs::read_to_string(etc.join("agent.toml")).unwrap().parse().unwrap();
+    assert_eq!(agent["group"].as_str(), Some("orders"));
+    assert_eq!(agent["backup"]["read_only"].as_bool(), Some(true));
+    assert_eq!(agent["postgres"]["parameters"]["work_mem"].as_str(), Some("9MB"));
+    assert_eq!(agent["postgres"]["parameters"]["max_logical_replication_workers"].as_integer(), Some(0));
+    assert_eq!(fs::read_to_string(etc.join("backup.secret")).unwrap(), "secret\n");
+
+    let [file, shop] = [dir.join("cluster.toml"), original.path().join("shop")];
+    let arguments = ["init", file.to_str().unwrap(), "--dir", shop.to_str().unwrap()];
+    regent_at("", &arguments, PLAIN, "").await.expect_message(Exit::Usage, "belongs to cluster shop");
+    assert!(files_in(&shop) == before);
 }

@@ -133,6 +133,8 @@ async fn each_key_reaches_its_programs_and_a_second_run_changes_nothing() {
 
     fs::write(dir.join("shop/hosts/west/etc/notes"), "mine").unwrap();
     init(dir, &FILE.replace("2, run = [\"postgres\", \"proxy\"]", "2")).await.expect_message(Exit::Ok, "");
+    let parameters = &config(dir, "east", "agent")["postgres"]["parameters"];
+    assert_eq!(parameters["wal_level"].as_str(), Some("logical"), "it outlives the purger");
     let witness = files_in(&dir.join("shop/hosts/west/etc"));
     let names: Vec<_> = witness.keys().map(|path| path.file_name().unwrap().to_str().unwrap()).collect();
     assert_eq!(
@@ -147,6 +149,10 @@ async fn what_cannot_work_is_refused() {
         (with("memory = 16"), "like \"16GB\""),
         (with("memory = '1GB'\nagent.postgres.parameters.shared_buffers = '4GB'"), "4096MB is over"),
         (with("memory = '1GB'\nagent.postgres.parameters.shared_buffers = 131072"), "1024MB is over"),
+        (with("extension_packages = ['postgresql-15-']"), "expected a package name"),
+        (with("extension_packages = ['a; id']"), "expected a package name"),
+        (with("locale = 'en_US'"), "expected a locale"),
+        (with("locale = \"e'_US.UTF-8\""), "expected a locale"),
         (with("pool_size = 0"), "expected 1 to"),
         (with("proxy_names = ['db:6432']"), "without a port"),
         (with("roles = [{ name = 'a', member_of = ['b'] }]"), "unknown role"),
@@ -249,7 +255,7 @@ async fn the_sql_can_be_repeated_and_takes_nothing_away() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
     let keys = "roles = [{ name = 'App-1', member_of = ['user', 'pg_monitor'] }, { name = 'user', login = false }, { name = 'old' }]\n\
-                databases = [{ name = 'shop', owner = 'App-1', extensions = ['citext'] }]";
+                databases = [{ name = 'shop', owner = 'App-1', extensions = ['citext'] }]\nlocale = 'C'";
     init(dir, &with_edge(keys)).await.expect_message(Exit::Ok, "");
     let settings = "wal_level = logical\npassword_encryption = 'scram-sha-256'\nlog_statement = ddl";
     let mut server = Server::start_unfenced(settings).await;
@@ -266,6 +272,17 @@ async fn the_sql_can_be_repeated_and_takes_nothing_away() {
         psql(&server, dir, &["-f", "database.sql"]),
         "kept: the password of role old, which may differ from pki/role.old.password"
     );
+
+    let locale = "SELECT datcollate, datctype FROM pg_database WHERE datname = 'shop'";
+    assert_eq!(psql(&server, dir, &["-c", locale]), "C|C");
+    let can_log_in = "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'App-1'";
+    psql(&server, dir, &["-c", r#"ALTER ROLE "App-1" NOLOGIN PASSWORD NULL"#]);
+    assert!(psql(&server, dir, &["-f", "database.sql"]).starts_with("kept: the NOLOGIN of role App-1"));
+    assert_eq!(psql(&server, dir, &["-c", can_log_in]), "f");
+    let changed = keys.replace("'App-1', m", "'App-1', login = true, m").replace("'C'", "'C.UTF-8'");
+    init(dir, &with_edge(&changed)).await.expect_message(Exit::Ok, "");
+    assert!(psql(&server, dir, &["-f", "database.sql"]).contains("kept: the locale of database shop"));
+    assert_eq!(psql(&server, dir, &["-c", can_log_in]), "t");
 
     psql(&server, dir, &["-f", "purge.sql", "-c", r#"CREATE TABLE public."it's\ :x" (id int PRIMARY KEY)"#]);
     assert_eq!(
