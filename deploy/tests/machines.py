@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import select
 import shlex
 import shutil
 import signal
@@ -56,6 +57,25 @@ def until(what: str, condition: Callable[[], object]) -> None:
             reason = str(error)
         time.sleep(0.25)
     raise Failed(f"timed out waiting until {what}. {reason}")
+
+
+def converse(command: list[str], question: str, answer: str) -> None:
+    """Runs a command on a terminal, and answers its question."""
+    terminal, device = os.openpty()
+    process = subprocess.Popen(command, stdin=device, stdout=device, stderr=device)
+    deadline = time.monotonic() + 300
+    output = b""
+    while process.poll() is None and time.monotonic() < deadline:
+        if select.select([terminal], [], [], 0.5)[0]:
+            output += os.read(terminal, 65536)
+        # Ansible discards what is typed before it listens, so this is repeated until the output goes on.
+        elif output.rstrip().endswith(question.encode()) or output.rstrip().endswith(f"\n{answer}".encode()):
+            os.write(terminal, f"{answer}\r".encode())
+    process.kill()
+    os.close(terminal)
+    os.close(device)
+    if process.wait() != 0 or question.encode() not in output:
+        raise Failed(f"{shlex.join(command)} has failed, or not asked:\n{output[-4000:].decode(errors='replace')}")
 
 
 def commands(page: str, heading: str) -> list[str]:

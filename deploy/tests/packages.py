@@ -1,9 +1,12 @@
-"""Follows docs/install.md on clean Debian systems, changes the cluster under load, and restores a dropped table.
+"""Follows docs/install.md on clean Debian systems, changes the cluster under load, and restores a dropped table. On a
+second installation, it follows docs/maintenance.md: it replaces hosts, and rebuilds after a total loss.
 
 Arguments: the system from get-debian, a directory of packages, and one with a later revision of them.
+REGENT_TEST_STEPS selects steps, separated by spaces. Most need only the first of their day.
 """
 
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -12,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from machines import Failed, Machine, commands, connect, expect, isolated, overlay, promotions, run, say, shell, until
+from machines import Failed, Machine, commands, connect, converse, expect, isolated, overlay, promotions, run, say, shell, until
 
 DEBIAN, PACKAGES, UPGRADES = map(Path, sys.argv[1:])
 HOSTS = {"us-east": "192.0.2.10", "us-west": "192.0.2.20", "eu-west": "192.0.2.30"}
@@ -33,21 +36,41 @@ def boot(name: str, root: Path) -> None:
     until(f"{name} has booted", lambda: machine.shell("systemctl is-active ssh"))
 
 
+def create_machine(name: str) -> None:
+    root = overlay(DEBIAN, name)
+    shell(f"""
+        install -Dm600 id_ed25519 {name}/root/root/.ssh/id_ed25519
+        cp id_ed25519.pub {name}/root/root/.ssh/authorized_keys
+        cd {name}/root
+        echo "* $(cat etc/ssh/ssh_host_ed25519_key.pub)" >root/.ssh/known_hosts
+        echo 'Acquire::Retries "0"; APT::Install-Recommends "false";' >etc/apt/apt.conf.d/90offline
+        echo {name} >etc/hostname
+        truncate -s0 etc/resolv.conf etc/machine-id
+    """)
+    boot(name, root)
+
+
 def create_machines() -> None:
     shell("ssh-keygen -q -t ed25519 -N '' -f id_ed25519; mkdir -m 1777 backups")
     for name, address in (HOSTS | NEW_HOST | {"admin": "192.0.2.1"}).items():
         connect(name, address)
-        root = overlay(DEBIAN, name)
-        shell(f"""
-            install -Dm600 id_ed25519 {name}/root/root/.ssh/id_ed25519
-            cp id_ed25519.pub {name}/root/root/.ssh/authorized_keys
-            cd {name}/root
-            echo "* $(cat etc/ssh/ssh_host_ed25519_key.pub)" >root/.ssh/known_hosts
-            echo 'Acquire::Retries "0"; APT::Install-Recommends "false";' >etc/apt/apt.conf.d/90offline
-            echo {name} >etc/hostname
-            truncate -s0 etc/resolv.conf etc/machine-id
-        """)
-        boot(name, root)
+        create_machine(name)
+
+
+def destroy(*names: str) -> None:
+    """Cuts the power, and discards the disks."""
+    run("kill", "-KILL", *(machines[name].first_process() for name in names if machines[name].process.poll() is None))
+    for name in names:
+        machines.pop(name).process.wait(60)
+        shell(f"umount {name}/root; rm -r {name}")
+
+
+def wipe(*names: str) -> None:
+    destroy(*names)
+    for name in names:
+        create_machine(name)
+    if "admin" not in names:
+        admin("for socket in .ansible/cp/*; do ssh -S $socket -O exit host || true; done")  # their peers are gone
 
 
 def admin(script: str) -> str:
@@ -389,23 +412,181 @@ def purge() -> None:
     expect("a purge stops the services", host.shell("systemctl list-units --state=running --no-legend 'regent*'"), "")
 
 
+def group() -> Any:
+    return status()["groups"][0]
+
+
+def revoked() -> list[str]:
+    return sorted({one["name"] for one in json.loads(admin("regent pki show -o json")) if one["state"] == "revoked"})
+
+
+def make_primary(name: str) -> None:
+    if primary_host().name != name:
+        admin(f"regent switchover orders --to {name} --yes")
+    settle()
+
+
+def install_with_extensions() -> None:
+    shell("rm -rf backups/*; chmod 755 backups")
+    machines["us-west"].shell("adduser --system other")  # Debian would give postgres another UID here
+    admin("\n".join(commands("install.md", "Install")[1:3]))
+    edit(r'1i extension_packages = ["postgresql-15-cron"]\nlocale = "sv_SE.UTF-8"')
+    edit(r's/^roles = \[/&{ name = "former" }, /')
+    edit('1i agent.postgres.data_dir = "/srv/missing/orders"')
+    expect("a data_dir without its parent is refused", "the parent of data_dir" in play(fails=True), True)
+    edit("1d")
+    play()
+    expect("postgres has one UID, and the backups", set(on_hosts("echo $(id -u postgres; stat -c %u /mnt/backups)")), {"543 543"})
+    expect("the database has the locale", query("us-west", "SELECT 'z' < 'ä' AND 'a' < 'B'"), "t")
+    query("us-east", "CREATE TABLE written (proxy text)")
+    admin("dpkg --extract /var/cache/apt/archives/postgresql-15_*.deb server")  # for pgbench
+
+
+def add_library() -> None:
+    admin("regent group set orders --mode sync")
+    admin("regent config orders set shared_preload_libraries=pg_cron lock_timeout=77s --yes")
+    primary_host().shell(f"{PSQL} 'ALTER ROLE former NOLOGIN'")
+    edit('s/owner = "app"/&, extensions = ["pg_stat_statements"]/')
+    play()
+    expect_settings()
+    expect("a locked role stays locked", query("us-east", "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'former'"), "f")
+
+
+def expect_settings() -> None:
+    expect("the mode is sync", group()["mode"].split()[0], "sync")
+    shown = on_hosts(f"{PSQL} 'SHOW shared_preload_libraries' -c 'SHOW lock_timeout'")
+    expect("all servers have both libraries, and the parameter", set(shown), {"pg_stat_statements,pg_cron,regent_gate\n77s"})
+
+
+def replace_destroyed_host() -> None:
+    make_primary("us-east")
+    wipe("us-east")
+    until("a standby has taken over", lambda: query("us-west", "SELECT 1"))
+    load = Load("us-west", "-R 5")
+    expect("an emptied node does not start", "lost the data of node 1" in play(fails=True), True)
+    edit("s/node = 1/node = 4/")
+    expect("--check shows the removal", "regent node remove 1" in play("--check"), True)
+    expect("without a terminal, no node is given up", "-e give_up=1" in play(fails=True), True)
+    expect("so far, nothing is installed", machines["us-east"].shell("find /etc -name regent"), "")
+    converse(machines["admin"].enter(f"exec setsid --wait --ctty {PLAYBOOK}"), "type 1:", "1")
+    settle()
+    load.finish()
+    expect("the new node votes", (group()["electorate"], [node["id"] for node in status()["nodes"]]), ([2, 3, 4], [2, 3, 4]))
+    reuse = "sed 's/node = 4/node = 1/' cluster.toml >old.toml; regent init old.toml 2>&1 || true"
+    expect("the old ID is not used again", "node 1 was given up" in admin(reuse), True)
+    expect("the old one is revoked", revoked(), ["node.1"])
+    expect("the nodes know that", set(on_hosts("cat /etc/regent/revoked.pem")), {admin("cat shop/pki/revoked.pem")})
+
+
+def replace_running_primary() -> None:
+    make_primary("eu-west")
+    load = Load("us-west", "-R 5")
+    edit('s/"eu-west", address = "192.0.2.30", node = 3/"warsaw", address = "192.0.2.40", node = 5/')
+    play("-e give_up=3")
+    load.finish()
+    expect("the new host votes", group()["electorate"], [2, 4, 5])
+    expect("the old instance is gone", group()["instance_names"], ["orders-us-east", "orders-us-west", "orders-warsaw"])
+    expect("its certificates are revoked", revoked(), ["agent.orders.orders-eu-west", "node.1", "node.3", "reader.proxy-eu-west"])
+    old = machines["eu-west"]
+    expect("its host runs nothing", old.shell("ps -eo comm= | grep -E 'regent|postgres' || true"), "")
+    expect("also after a boot", old.shell("find /etc/systemd/system -name 'regent*'"), "")
+    expect("it has no key or password", old.shell("find /etc/regent -name '*.key' -o -name '*.password'"), "")
+    expect("but still its database", old.shell("cat /var/lib/postgresql/orders/PG_VERSION"), "15")
+
+
+def replace_silent_host() -> None:
+    """By the host that was removed before, with its old name and database. A running node gets a new ID too."""
+    destroy("warsaw")
+    edit('s/"warsaw", address = "192.0.2.40", node = 5/"eu-west", address = "192.0.2.30", node = 6/')
+    expect("the playbook says that it cannot stop the host", "does not answer" in play("-e give_up=5"), True)
+    expect("the other host is back", (group()["electorate"], "orders-eu-west" in group()["instance_names"]), ([2, 4, 6], True))
+    create_machine("warsaw")
+    edit("s/node = 2/node = 7/")
+    play("-e give_up=2")
+    expect("the renumbered node votes", group()["electorate"], [4, 6, 7])
+    machines["us-west"].shell("ls /var/lib/regent/node.replaced-*/identity.json")
+    expect("another run changes nothing", set(re.findall(r"changed=(\d+)", play())), {"0"})
+    settle()
+
+
+def archive_all() -> None:
+    load = Load("us-west")
+    load.finish()
+    last = primary_host().shell(f"{PSQL} 'SELECT pg_walfile_name(pg_switch_wal())'")
+    until("all WAL is archived", lambda: shell(f"find backups/archive -name '{last}-*'"))
+
+
+def drill() -> None:
+    archive_all()
+    admin("\n".join(commands("maintenance.md", "Rehearse a total loss")))
+    copy = machines["warsaw"]
+    expect("the drill has all rows", int(copy.shell(f"{PSQL} 'SELECT count(*) FROM written' shop")), Load.acknowledged)
+    expect("it runs no jobs", copy.shell(f"{PSQL} 'SHOW cron.max_running_jobs'"), "0")
+    copy.shell(f"{PSQL} 'DELETE FROM written' shop")
+    timeline = copy.shell(f"{PSQL} 'SELECT pg_walfile_name(pg_switch_wal())'")[:8]
+    expect("it archives nothing", copy.shell(f"{PSQL} 'SHOW archive_mode'"), "off")
+    expect("the repository has nothing of it", shell(f"find backups -name '{timeline}*' -o -name '*-lab*'"), "")
+    settle()
+
+
+def rebuild() -> None:
+    archive_all()
+    wipe(*HOSTS)
+    for attempt in ["the playbook", "a repeated run"]:
+        expect(f"{attempt} stops at the old backups", "-e restore=latest" in play("-e patience=5", fails=True), True)
+    expect("no empty database is open", set(on_hosts(f"{PSQL} 'SELECT count(*) FROM pg_database'")), {"3"})
+    steps = commands("maintenance.md", "Rebuild after a total loss")
+    expect(f"{len(steps)} commands are at most 3", len(steps) <= 3, True)
+    admin("\n".join(steps))
+    expect("all rows are back", int(query("eu-west", "SELECT count(*) FROM written")), Load.acknowledged)
+    expect_settings()
+    expect("the same command discards nothing later", "would discard" in play("-e restore=latest", fails=True), True)
+
+
+FIRST_DAY = [
+    install,
+    renew_after_expiry,
+    start_load,
+    renew,
+    set_up_again,
+    change_settings,
+    stop_at_problem,
+    upgrade,
+    add_host,
+    switch_from_manual_installation,
+    look_for_secrets,
+    power_off_standby,
+    power_off_primary,
+    restore_dropped_table,
+    purge,
+]
+SECOND_DAY = [
+    install_with_extensions,
+    add_library,
+    replace_destroyed_host,
+    replace_running_primary,
+    replace_silent_host,
+    drill,
+    rebuild,
+]
+
+
+def start_again() -> None:
+    Load.acknowledged = 0
+    wipe(*machines)
+    for name in HOSTS:
+        run("ip", "link", "set", name, "up")
+
+
 def test() -> None:
+    steps = {step.__name__: step for step in FIRST_DAY + SECOND_DAY}
+    names = os.environ.get("REGENT_TEST_STEPS", "").split() or list(steps)
+    expect("all steps exist", set(names) - steps.keys(), set())
     create_machines()
-    install()
-    renew_after_expiry()
-    start_load()
-    renew()
-    set_up_again()
-    change_settings()
-    stop_at_problem()
-    upgrade()
-    add_host()
-    switch_from_manual_installation()
-    look_for_secrets()
-    power_off_standby()
-    power_off_primary()
-    restore_dropped_table()
-    purge()
+    for name in names:
+        if steps[name] is SECOND_DAY[0] and name != names[0]:
+            start_again()
+        steps[name]()
 
 
 if __name__ == "__main__":

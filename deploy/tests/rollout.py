@@ -4,13 +4,15 @@ import json
 import tempfile
 import unittest
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
-from regent_rollout import decide
+from regent_rollout import decide, members
 from regent_rollout.cluster import Cluster, Stop
 from regent_rollout.decide import DRIFT, Host, Problem
 
 from machines import ROOT
+from playbook import BLANK, Playbook
 
 HOSTS = [Host(name, node, "orders", f"orders-{name}") for node, name in enumerate(["us-east", "us-west", "eu-west"], 1)]
 PRIMARY, WEST, EUROPE = ALL = [host.instance for host in HOSTS]
@@ -97,6 +99,190 @@ class Decisions(unittest.TestCase):
         self.add(Problem("other", "orders"))
         with self.assertRaises(Stop):
             cluster.settle(HOSTS, DRIFT, 0)
+
+    def test_a_problem_that_has_passed_is_not_excused_when_it_returns(self) -> None:
+        cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
+        both = [Problem("disk_low"), Problem("no_heir")]
+        for problems in [both, both[1:], both]:
+            cluster.remember(problems)
+        self.assertEqual(cluster.known(), {Problem("no_heir")})
+
+    def test_a_group_keeps_its_number_of_voters_and_grows_only_to_three_or_an_odd_number(self) -> None:
+        for count, leaving, new, expected in [
+            (3, [3], [9], 3),
+            (3, [3], [], 3),
+            (3, [], [9], 3),
+            (1, [], [8, 9], 3),
+            (2, [], [8, 9], 3),
+            (4, [], [9], 5),
+            (4, [4], [9], 4),
+        ]:
+            self.assertEqual(members.voter_count({"electorate": list(range(1, count + 1))}, leaving, new), expected)
+
+    def test_a_vote_goes_to_a_running_node_in_the_region_with_the_fewest(self) -> None:
+        self.group["electorate"] = [1, 2]
+        for node, region, state in [(4, "us-east", "follower"), (5, "asia", "unreachable"), (6, "eu-west", "follower")]:
+            self.status["nodes"].append({"id": node, "region": region, "state": state})
+        self.assertEqual(members.filled(self.status, self.group, 3, range(7), [4, 5]), {1, 2, 3})
+        self.assertEqual(members.filled(self.status, self.group, 3, range(7), [4, 6]), {1, 2, 6})
+        self.assertEqual(members.filled(self.status, self.group, 3, [1, 2, 5], [5]), {1, 2})
+
+    def test_a_group_of_a_union_keeps_its_voters_at_home_if_it_has_three_there(self) -> None:
+        self.group["instances"] = self.group["instances"][:1]
+        self.status["nodes"] += [{"id": node, "region": "us-east"} for node in (4, 5)]
+        hosts = [Host("", node) for node in range(1, 6)]
+        self.assertEqual(members.candidates(self.status, self.group, hosts, True), {1, 4, 5})
+        self.assertEqual(members.candidates(self.status, self.group, hosts[:4], True), {1, 2, 3, 4})
+
+    def test_only_a_different_value_overrides_the_group_and_no_list_of_libraries(self) -> None:
+        self.group["parameters"] = {"work_mem": "9MB", "max_connections": "300", "jit": "off", "shared_preload_libraries": "a"}
+        own = {"Work_Mem": "4MB", "max_connections": 300, "shared_preload_libraries": "b"}
+        self.assertEqual(decide.overridden(self.group, own), ["work_mem"])
+
+
+class Runs(unittest.TestCase):
+    def setUp(self) -> None:
+        self.playbook = Playbook(Path(self.enterContext(tempfile.TemporaryDirectory())))
+
+    def expect_refusal(self, text: str, limit: tuple[str, ...] = (), **extra: Any) -> None:
+        with self.assertRaisesRegex(Stop, text):
+            self.playbook.play(limit, **extra)
+        self.assertEqual(self.playbook.log, [])
+
+    def destroy_europe(self) -> None:
+        self.playbook.plans["eu-west"] = BLANK
+        self.playbook.status["nodes"][2]["state"] = "unreachable"
+        self.playbook.add_problem("node_unreachable", node=3)
+        self.playbook.add_problem("instance_silent", EUROPE)
+        self.playbook.add_problem("majority_at_risk")
+
+    def replace_europe(self) -> None:
+        self.destroy_europe()
+        self.playbook.depart("eu-west", has_instance=False)
+        self.playbook.nodes["eu-west"] = 4
+
+    def lose_all(self) -> None:
+        self.playbook.plans = dict.fromkeys(self.playbook.nodes, BLANK)
+        self.playbook.is_empty = True
+        self.playbook.add_problem("backup_failed")
+
+    def test_an_emptied_node_never_starts_under_its_old_id(self) -> None:
+        self.destroy_europe()
+        self.expect_refusal("lost the data of node 3")
+        self.expect_refusal("lost the data of node 3", ("eu-west",))
+
+    def test_an_emptied_primary_is_not_set_up(self) -> None:
+        self.playbook.plans["us-east"] = ["enable regent-agent"]
+        self.expect_refusal("is the primary of orders")
+
+    def test_a_node_is_given_up_only_by_its_id_and_with_all_hosts(self) -> None:
+        self.replace_europe()
+        self.assertEqual(self.playbook.play(is_check=True), [])
+        for answer in ["", "yes", "2", "33"]:
+            self.expect_refusal("give_up=3", give_up=answer)
+        self.expect_refusal("needs all hosts", ("us-east", "eu-west"), give_up=3)
+
+    def test_votes_leave_before_the_agents_forget_a_node_and_come_after_they_know_it(self) -> None:
+        self.replace_europe()
+        self.playbook.plans["us-west"].append("restart regentd")
+        log = self.playbook.play(give_up=3)
+        before = ["electorate orders 1,2", "node remove 3", "setup us-west", "setup us-east", "stop eu-west node.3"]
+        self.assertEqual(log[:8], [*before, "setup eu-west", "node add eu-west", "electorate orders 1,2,4"])
+        self.assertLess(log.index("pki revoke node.3"), log.index("setup us-west --restart regentd"))
+        self.assertEqual(self.playbook.play(), ["database.sql"])
+
+    def test_a_replacement_that_has_stopped_anywhere_is_completed(self) -> None:
+        for command in ["electorate orders 1,2", "node remove", "node add", "electorate orders 1,2,4", "pki revoke"]:
+            self.setUp()
+            self.replace_europe()
+            self.playbook.failing = command
+            for _ in range(2):
+                with self.assertRaisesRegex(Stop, "has failed"):
+                    self.playbook.play(give_up=3)
+            self.playbook.failing = "no command"
+            self.assertIn("pki revoke node.3", self.playbook.play(give_up=3))
+            self.assertEqual(self.playbook.group["electorate"], [1, 2, 4], command)
+
+    def test_a_removal_that_leaves_too_few_voters_fails_again(self) -> None:
+        self.destroy_europe()
+        self.playbook.depart("eu-west", has_instance=True)
+        for _ in range(2):
+            with self.assertRaisesRegex(Stop, "majority_at_risk"):
+                self.playbook.play(give_up=3)
+
+    def test_no_node_leaves_that_the_majority_needs(self) -> None:
+        self.playbook.status["nodes"][2]["state"] = "unreachable"
+        self.playbook.depart("us-west", has_instance=True)
+        self.expect_refusal("no majority", give_up=2)
+
+    def test_a_removed_primary_hands_over_first_and_is_stopped_last(self) -> None:
+        self.playbook.status["raft_leader"] = 1
+        self.playbook.depart("us-east", has_instance=True)
+        self.expect_refusal("all hosts", ("us-east",), give_up=1)
+        self.playbook.failing = "pki"
+        with patch.object(Playbook, "add_problem"), self.assertRaisesRegex(Stop, "pki revoke"):
+            self.playbook.play(give_up=1)
+        self.assertEqual(
+            [line for line in self.playbook.log if not line.startswith("setup")],
+            [
+                f"switchover orders --to {WEST} --yes",
+                "electorate orders 2,3",
+                "leader transfer 2",
+                "node remove 1",
+                f"instance remove orders {PRIMARY}",
+                "stop us-east node.1 agent.us-east",
+            ],
+        )
+
+    def test_two_regions_get_their_layout_back(self) -> None:
+        self.replace_europe()
+        self.playbook.add_problem("manual_failover")
+        self.playbook.status["problem_details"][-1]["degree"] = "note"
+        self.playbook.status["nodes"][1]["region"] = "eu-west"
+        changes = [line for line in self.playbook.play(give_up=3) if line.startswith(("group", "electorate"))]
+        self.assertEqual(changes, ["group layout orders automatic", "electorate orders 1,2", "group layout orders two-regions"])
+
+    def test_a_failed_first_run_fails_again_and_opens_no_database(self) -> None:
+        self.lose_all()
+        for _ in range(3):
+            with self.assertRaisesRegex(Stop, "(?s)backup_failed.*-e restore=latest"):
+                self.playbook.play()
+        self.playbook.end_problems("kind", "backup_failed")
+        with self.assertRaisesRegex(Stop, "first backup"):
+            self.playbook.play()
+        self.assertTrue(self.playbook.is_empty)
+        self.playbook.group["backups"] = {"is_running": True}
+        self.assertEqual(self.playbook.play(), ["database.sql"])
+
+    def test_a_rebuild_restores_once_and_before_it_opens_the_database(self) -> None:
+        self.lose_all()
+        log = self.playbook.play(restore="2026-11-23T14:00:00Z")
+        restore = "restore orders --target-time 2026-11-23T14:00:00Z --allow other-database --yes"
+        self.assertEqual(log[-3:], ["./create-groups", restore, "database.sql"])
+        self.expect_refusal("would discard its data", restore="latest")
+
+    def test_a_rebuild_that_finds_only_its_own_backups_fails_until_it_has_restored(self) -> None:
+        self.lose_all()
+        self.playbook.has_old_backups = False
+        for _ in range(2):
+            with self.assertRaisesRegex(Stop, "only backups of the new, empty database"):
+                self.playbook.play(restore="latest")
+        self.expect_refusal("has not finished its restore")
+        self.playbook.is_empty = False
+        self.expect_refusal("has data", restore="latest")
+        self.playbook.is_empty = self.playbook.has_old_backups = True
+        self.assertEqual(self.playbook.play(restore="latest")[-1], "database.sql")
+
+    def test_a_rebuild_starts_no_empty_node_beside_a_survivor(self) -> None:
+        self.lose_all()
+        self.playbook.plans["eu-west"] = ["enable regent-agent"]
+        self.playbook.group["leased"] = False
+        self.expect_refusal("nodes of its cluster run", restore="latest")
+
+    def test_a_file_with_only_new_hosts_does_not_stop_the_old_ones(self) -> None:
+        self.playbook.depart("us-east", has_instance=True)
+        self.lose_all()
+        self.expect_refusal("us-east may have it", give_up=1)
 
 
 unittest.main()

@@ -3,10 +3,10 @@
 import json
 import subprocess
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from pathlib import Path
 
-from . import decide
+from . import decide, records
 from .decide import Host, Json, Problem
 
 POLL_SECONDS = 0.5
@@ -53,16 +53,29 @@ class Cluster:
         except Stop:
             return False
 
-    def remember(self, problems: Collection[Problem]) -> None:
-        if not self.known_file.exists():
-            draft = self.known_file.with_suffix(".new")
-            draft.write_text(json.dumps(list(problems)))
-            draft.replace(self.known_file)
+    def known(self) -> set[Problem]:
+        return {Problem(*one) for one in records.load(self.known_file, [])}
 
-    def settle(self, hosts: Collection[Host], ignored: Collection[str], quiet_seconds: float) -> None:
+    def remember(self, problems: Collection[Problem]) -> None:
+        """After a run that has stopped, no problem is added, and one that has passed is no longer excused."""
+        records.save(self.known_file, list(self.known().intersection(problems) if self.known_file.exists() else problems))
+
+    def wait(self, what: str, condition: Callable[[Json], bool]) -> None:
+        deadline = time.monotonic() + self.patience
+        while not condition(status := self.status()):
+            if time.monotonic() > deadline:
+                raise Stop("\n".join([f"Stopped waiting until {what}.", *status["problems"]]))
+            time.sleep(POLL_SECONDS)
+
+    def settle(
+        self,
+        hosts: Collection[Host],
+        ignored: Collection[str],
+        quiet_seconds: float,
+        is_passing: Callable[[Problem], bool] = lambda _: False,
+    ) -> None:
         """Waits until there has been no new problem for `quiet_seconds`. Copying a database may take any time."""
-        known = {Problem(*one) for one in json.loads(self.known_file.read_text())} if self.known_file.exists() else set()
-        known.update(self.inherent)
+        known = self.known().union(self.inherent)
         quiet_since = time.monotonic()
         deadline = quiet_since + self.patience
         while True:
@@ -74,7 +87,7 @@ class Cluster:
             except Stop as error:
                 found = {Problem("no_status"): str(error)}
                 copying = set()
-            new = {one: text for one, text in found.items() if one not in known and one.kind not in ignored}
+            new = {one: text for one, text in found.items() if not (one in known or one.kind in ignored or is_passing(one))}
             if not new and begun - quiet_since >= quiet_seconds:
                 return
             if new and begun > deadline:

@@ -153,6 +153,23 @@ def restarts(group: Json, chosen: Collection[str | None], outdated: Collection[s
     return sorted(due, key=lambda name: (name == group["primary"]) != is_lowering)
 
 
+def is_streaming(status: Json, hosts: Iterable[Host]) -> bool:
+    has_lease = all(group["leased"] and group["system_id"] for group in status["groups"])
+    return has_lease and all(one.kind != "no_stream" for one in problems(status, hosts))
+
+
+def has_backup(status: Json, name: str) -> bool:
+    reports = [group.get("backups", {}) for group in status["groups"] if group["name"] == name]
+    return any(one.get("last") or one.get("is_running") for one in reports)
+
+
+def overridden(group: Json, parameters: Json) -> list[str]:
+    """The group's parameters for which an agent's file has another value. Both lists of libraries are loaded."""
+    own = {name.lower(): str(value) for name, value in parameters.items()}
+    shared = group.get("parameters", {})
+    return [name for name in shared if own.get(name, shared[name]) != shared[name] and name != "shared_preload_libraries"]
+
+
 def has_joined(union: Json, group: str | None) -> bool:
     states = union.get("states", {})
     return any(member == group and states.get(region, "active") == "active" for region, member in union["regions"].items())

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from .cluster import Stop
 from .decide import Json
+from .members import Departure
 
 # Runs a shell script on the host with this standard input, and returns its output.
 Execute = Callable[[str, bytes], str]
@@ -17,6 +18,10 @@ Execute = Callable[[str, bytes], str]
 UNPACK = """set -e; dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; trap 'exit 1' HUP INT PIPE TERM; cd "$dir"; tar -xmof -"""
 # Keeps password verifiers out of the server's log.
 UNLOGGED = "-c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic"
+
+
+class Unreachable(Exception):
+    """SSH gets no connection to the host."""
 
 
 def config(directory: Path, host: str, program: str) -> Json:
@@ -48,6 +53,12 @@ class Remote:
                         tar.addfile(tarfile.TarInfo(f"packages/{file.name}"))
         return self.execute(f"{UNPACK}; sh host/setup {shlex.join(arguments)}", archive.getvalue()).splitlines()
 
+    def stop(self, departures: Collection[Departure], is_check: bool) -> list[str]:
+        authority = (self.directory / "pki/ca.pem").read_text().strip()
+        arguments = ["check" if is_check else "run", authority, *(f"{one.program}:{one.certificate}" for one in departures)]
+        script = Path(__file__).with_name("stop.sh").read_text()
+        return self.execute(shlex.join(["sh", "-c", script, "stop.sh", *arguments]), b"\n").splitlines()
+
     def psql(self, sql: str, *options: str) -> list[str]:
         postgres = config(self.directory, self.name, "agent")["postgres"]
         socket = postgres.get("socket_dir", postgres["data_dir"].rstrip("/") + ".socket")
@@ -57,7 +68,7 @@ class Remote:
         command = ["runuser", "-u", "postgres", "--", "env", "PGCLIENTENCODING=UTF8", f"PGOPTIONS={UNLOGGED}", *psql]
         return self.execute(f"cd / && {shlex.join(command)}", sql.encode()).splitlines()
 
-    def set_up_role(self, role: str, script: str, is_check: bool) -> list[str]:
+    def set_up_role(self, role: str, script: str, is_check: bool, is_forced: bool = False) -> list[str]:
         """Runs a script unless it has run. The role's comment records that, and so follows failovers and restores."""
         file = self.directory / script
         if not file.exists():
@@ -65,7 +76,7 @@ class Remote:
         # A region that joins a union copies the roles, but has not run the script.
         group = config(self.directory, self.name, "agent")["group"]
         comment = f"{script} {hashlib.sha256(group.encode() + file.read_bytes()).hexdigest()}"
-        if self.psql(f"SELECT shobj_description(to_regrole('{role}'), 'pg_authid')") == [comment]:
+        if not is_forced and self.psql(f"SELECT shobj_description(to_regrole('{role}'), 'pg_authid')") == [comment]:
             return []
         if not is_check:
             if waiting := [line for line in self.psql(file.read_text()) if line.startswith("waiting:")]:

@@ -1,0 +1,62 @@
+#!/bin/sh
+# Stops programs that have left the cluster file, and deletes their keys and passwords. It deletes no data.
+#
+#   stop.sh check|run CA PROGRAM:CERTIFICATE...
+#
+# Its output has the form of `setup`'s.
+set -eu
+etc=/etc/regent
+mode=$1 authority=$2
+shift 2
+
+fail() { echo "$*" >&2; exit 1; }
+
+# PostgreSQL outlives its agent, and would serve stale rows.
+stop_postgres() {
+    pid=$(head -1 "$data/postmaster.pid" 2>/dev/null) || return 0
+    [ "$(readlink "/proc/$pid/cwd")" = "$(realpath "$data")" ] || return 0
+    kill -INT "$pid"
+    for _ in $(seq 480); do
+        [ -e "/proc/$pid/cwd" ] || return 0
+        sleep 0.25
+    done
+    fail "PostgreSQL has not stopped in two minutes: see $data.log"
+}
+
+stop() {
+    echo "stop $unit"
+    [ "$mode" = run ] || return 0
+    # Its package may have been removed.
+    if systemctl cat "$unit" >/dev/null 2>&1; then systemctl disable --now --quiet "$unit"; fi
+    data=$(sed -n "s/^data_dir *= *[\"']\(.*\)[\"'].*/\1/p" "$config")
+    case $program in
+    node)
+        # A new node needs an empty directory.
+        if [ -e "$data/identity.json" ]; then
+            aside=$data.replaced-$(date -u +%Y%m%dT%H%M%SZ)
+            mv -T "$data" "$aside"
+            install -d -o regent -g regent -m 750 "$data"
+            echo "keep $aside"
+        fi
+        ;;
+    agent)
+        stop_postgres
+        echo "keep $data"
+        rm -f "$etc/replication.password" "$etc/link.password" "$etc/backup.secret"
+        ;;
+    esac
+    rm -f "$etc/$program.token" "$etc/$program.password" "$etc/$program.secret" "$etc/.$program.toml.generated"
+    mv "$config" "$config.removed"
+}
+
+[ "$(id -u)" = 0 ] || fail "run the playbook with --user root, or --become"
+# The address may belong to another machine by now.
+if [ ! -e "$etc/ca.pem" ] || printf '%s\n' "$authority" | grep -qvxFf "$etc/ca.pem"; then exit 0; fi
+for departure; do
+    program=${departure%%:*} certificate=$etc/${departure#*:}
+    config=$etc/$program.toml unit=regent-$program
+    [ "$program" != node ] || unit=regentd
+    # With another certificate, it is the successor.
+    if grep -qsF "$certificate.pem" "$config"; then stop; fi
+    [ "$mode" != run ] || rm -f "$certificate.key" "$certificate.pem"
+done
