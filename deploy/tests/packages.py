@@ -513,7 +513,7 @@ def archive_all() -> None:
     load = Load("us-west")
     load.finish()
     last = primary_host().shell(f"{PSQL} 'SELECT pg_walfile_name(pg_switch_wal())'")
-    until("all WAL is archived", lambda: shell(f"find backups/archive -name '{last}-*'"))
+    until("all WAL is archived", lambda: shell(f"find backups/shop/archive -name '{last}-*'"))
 
 
 def drill() -> None:

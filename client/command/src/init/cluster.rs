@@ -88,6 +88,8 @@ pub struct Cluster {
     pub source: DocumentMut,
     #[serde(skip)]
     pub places: Places,
+    #[serde(skip)]
+    pub is_drill: bool,
 }
 
 /// Only the keys on which generated ones depend.

@@ -1,8 +1,8 @@
 //! A drill: a second cluster on spare hosts, which restores the backups of the original and cannot change anything of
 //! it. Its file names the original's, and its own hosts.
 //!
-//! It has a name, and so a CA and passwords, of its own. Of the original's keys, it takes only the listed ones. Name
-//! servers, purgers, hooks and routes are not among them.
+//! It has the original's names, which lead to its backups, but a directory, and so a CA and passwords, of its own. Of
+//! the original's keys, it takes only the listed ones. Name servers, purgers, hooks and routes are not among them.
 
 use super::cluster::{Cluster, Host, Layout, Program};
 use regent_config::{Document, Problems};
@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use toml_edit::{DocumentMut, InlineTable, Item, Value, value};
 
 pub const KEY: &str = "drill_of";
-const INHERITED: [&str; 14] = [
+const INHERITED: [&str; 15] = [
+    "cluster",
     "group",
     "postgres",
     "networks",
@@ -79,12 +80,12 @@ pub fn load(file: &Path, document: &Document, own: &DocumentMut) -> Result<Clust
     let text = combine(&original, &original_file, own).to_string();
     let mut cluster = Cluster::parse(file, text.as_bytes())?;
     cluster.places = places;
+    cluster.is_drill = true;
     Ok(cluster)
 }
 
 fn combine(original: &Cluster, original_file: &Path, own: &DocumentMut) -> DocumentMut {
     let mut all = DocumentMut::new();
-    all["cluster"] = value(format!("{}-drill", original.name));
     for key in INHERITED {
         if let Some(item) = original.source.get(key) {
             all[key] = item.clone();

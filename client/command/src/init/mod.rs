@@ -45,6 +45,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 const APPLIED: &str = "applied.toml";
+/// Marks the directory of a drill, which must never share one with its original.
+const DRILL: &str = "drill";
 const PRIVATE: u32 = 0o600;
 const EXECUTABLE: u32 = 0o700;
 
@@ -73,7 +75,8 @@ impl<'a> HostView<'a> {
 
 pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outcome {
     let cluster = Cluster::load(file)?;
-    let dir = dir.unwrap_or_else(|| file.with_file_name(&cluster.name));
+    let suffix = if cluster.is_drill { "-drill" } else { "" };
+    let dir = dir.unwrap_or_else(|| file.with_file_name(format!("{}{suffix}", cluster.name)));
     let output = Output::prepare(&cluster, file, &dir, session)?;
     let hosts = cluster.hosts.iter().map(|host| output.write_host(host)).collect::<Result<Vec<_>, _>>()?;
     output.write_admin_files()?;
@@ -136,6 +139,10 @@ impl<'a> Output<'a> {
         session: &mut Session<'_>,
     ) -> Result<Output<'a>, Failure> {
         let pki = dir.join("pki");
+        if pki.exists() && dir.join(DRILL).exists() != cluster.is_drill {
+            let what = "a drill and a real cluster cannot share a directory: use another --dir than";
+            return Err(invalid(format!("{what} {}", dir.display())));
+        }
         let applied = dir.join(APPLIED);
         let previous = applied.exists().then(|| Cluster::load(&applied)).transpose()?;
         let mut kept = secrets::names(cluster);
@@ -165,6 +172,10 @@ impl<'a> Output<'a> {
         let backup_files =
             cluster.backup.as_ref().map_or(Ok(Vec::new()), |backup| backup.files(file)).map_err(invalid)?;
 
+        if cluster.is_drill {
+            DirBuilder::new().recursive(true).mode(EXECUTABLE).create(dir).map_err(failed("create", dir))?;
+            write(&dir.join(DRILL), "This directory belongs to a drill.\n", PRIVATE)?;
+        }
         let authority = authority.map_or_else(|| Authority::init(&pki, &cluster.name), Ok)?;
         secrets::create(cluster, &pki)?;
         certificates::issue(&authority, cluster, previous.as_ref())?;

@@ -116,7 +116,7 @@ check_backups() {
         runuser -u postgres -- mkdir -p "$backups" 2>/dev/null || true
     fi
     [ -d "$backups" ] || fail "the backup directory $backups does not exist: mount or create it"
-    for path in "$backups" "$backups/archive" "$backups/backup"; do
+    for path in "$backups" "$backups/$(sed -n "s/^cluster *= *[\"']\(.*\)[\"'].*/\1/p" agent.toml)"; do
         [ ! -e "$path" ] || runuser -u postgres -- test "-$right" "$path" ||
             fail "postgres (UID $(id -u postgres)) cannot use $path, which belongs to UID $(stat -Lc %u "$path"):" \
                 "mount the shared storage, give it to postgres, and give postgres the same UID on all hosts"

@@ -257,7 +257,8 @@ max_logical_replication_workers = 8
     }
     let etc = output.join("hosts/lab/etc");
     let agent: DocumentMut = fs::read_to_string(etc.join("agent.toml")).unwrap().parse().unwrap();
-    assert_eq!(agent["group"].as_str(), Some("orders"));
+    let names = ["cluster", "group"].map(|key| agent[key].as_str().unwrap());
+    assert_eq!(names, ["shop", "orders"], "they are the path of the backups");
     assert_eq!(agent["backup"]["read_only"].as_bool(), Some(true));
     assert_eq!(agent["postgres"]["parameters"]["work_mem"].as_str(), Some("9MB"));
     assert_eq!(agent["postgres"]["parameters"]["max_logical_replication_workers"].as_integer(), Some(0));
@@ -265,6 +266,6 @@ max_logical_replication_workers = 8
 
     let [file, shop] = [dir.join("cluster.toml"), original.path().join("shop")];
     let arguments = ["init", file.to_str().unwrap(), "--dir", shop.to_str().unwrap()];
-    regent_at("", &arguments, PLAIN, "").await.expect_message(Exit::Usage, "belongs to cluster shop");
+    regent_at("", &arguments, PLAIN, "").await.expect_message(Exit::Usage, "cannot share a directory");
     assert!(files_in(&shop) == before);
 }
