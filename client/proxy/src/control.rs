@@ -113,6 +113,8 @@ impl Instance {
         startup.set("database", database);
         startup.set("application_name", "regent-proxy");
         startup.set("statement_timeout", "0");
+        // With `enable_seqscan = off` the queries look costly, and compiling them takes seconds.
+        startup.set("jit", "off");
         startup.set("default_transaction_read_only", "off");
         startup.set("default_transaction_isolation", "read committed");
         let secret = Secret::Password(settings.config.password.clone());

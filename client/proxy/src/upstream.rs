@@ -22,8 +22,8 @@ use std::time::Duration;
 
 /// How long a new connection waits for the end of the one whose place it takes.
 const FAREWELL: Duration = Duration::from_millis(20);
-/// The most bytes of a session's own settings that move with it.
-const LONGEST_SETTINGS: &str = "16777216";
+/// The most bytes of a session's own settings that move with it. Longer ones pin it, which bounds their number.
+const LONGEST_SETTINGS: &str = "2097152";
 
 /// What opens a server connection for a client.
 pub(crate) struct Account {
@@ -215,7 +215,7 @@ impl Link {
     }
 
     /// Before the proxy closes it.
-    fn leave_streak(&mut self) {
+    pub fn leave_streak(&mut self) {
         self.has_ended();
         self.streak = None;
     }

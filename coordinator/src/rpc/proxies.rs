@@ -2,6 +2,7 @@
 //! port that admins can reach. Nothing of this enters the log.
 
 use super::content::Content;
+use super::guard::Permit;
 use super::{Reply, patience};
 use async_stream::stream;
 use futures::future::join_all;
@@ -10,6 +11,7 @@ use prost::Message;
 use regent_proto::lock::Lock;
 use regent_proto::v1::proxies_server::Proxies;
 use regent_proto::v1::{ProxyAnswer, ProxyOrder, ProxySessions, SessionFilter, SessionsOfProxies};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot};
@@ -17,11 +19,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+/// These limits are for each certificate, so that no reader can keep the proxies with another one out.
 const MOST_PROXIES: usize = 2_000;
 /// Of the name, the region and the groups of a proxy.
 const LONGEST_HELLO: usize = 8 << 10;
-/// Of the sessions in one answer: about 400,000. Clients accept 64 MiB.
-const MOST_BYTES: usize = 48 << 20;
+/// Of the sessions in one answer: about 200,000. Clients accept 64 MiB.
+const MOST_BYTES: usize = 24 << 20;
 
 pub struct Service {
     cluster: String,
@@ -31,13 +34,15 @@ pub struct Service {
 
 #[derive(Clone)]
 struct Attached {
+    /// The name in its certificate.
+    holder: String,
     hello: ProxySessions,
     questions: mpsc::Sender<Question>,
 }
 
 struct Question {
     order: ProxyOrder,
-    /// What all proxies have sent for this call.
+    /// What the proxies with this certificate have sent for this call.
     bytes: Arc<AtomicUsize>,
     answer: oneshot::Sender<ProxySessions>,
 }
@@ -56,10 +61,11 @@ impl Service {
     async fn ask_all(&self, request: Request<SessionFilter>, ends: bool) -> Reply<SessionsOfProxies> {
         let limit = patience(&request);
         let order = ProxyOrder { cluster: self.cluster.clone(), filter: Some(request.into_inner()), ends };
-        let bytes = Arc::new(AtomicUsize::new(0));
+        let mut counts: BTreeMap<String, Arc<AtomicUsize>> = BTreeMap::new();
         let answers = self.attached().into_iter().map(|proxy| {
             let (answer, answered) = oneshot::channel();
-            let question = Question { order: order.clone(), bytes: bytes.clone(), answer };
+            let bytes = counts.entry(proxy.holder.clone()).or_default().clone();
+            let question = Question { order: order.clone(), bytes, answer };
             async move {
                 let asking = async {
                     proxy.questions.send(question).await.ok()?;
@@ -78,6 +84,7 @@ impl Proxies for Service {
     type AttachStream = BoxStream<'static, Result<ProxyOrder, Status>>;
 
     async fn attach(&self, request: Request<Streaming<ProxyAnswer>>) -> Reply<Self::AttachStream> {
+        let holder = Permit::of(&request)?.operator();
         let mut answers = request.into_inner();
         let hello = answers.message().await?.and_then(|answer| answer.proxy);
         let hello = hello.filter(|hello| hello.sessions.is_empty() && hello.encoded_len() <= LONGEST_HELLO);
@@ -86,12 +93,12 @@ impl Proxies for Service {
         {
             let mut attached = self.attached.locked();
             attached.retain(|proxy| !proxy.questions.is_closed());
-            if attached.len() >= MOST_PROXIES {
+            if attached.iter().filter(|proxy| proxy.holder == holder).count() >= MOST_PROXIES {
                 return Err(Status::resource_exhausted(format!(
-                    "this node has {MOST_PROXIES} proxies already"
+                    "this node has {MOST_PROXIES} proxies with this certificate already"
                 )));
             }
-            attached.push(Attached { hello, questions: sender });
+            attached.push(Attached { holder, hello, questions: sender });
         }
         let stop = self.stop.clone();
         let orders: Self::AttachStream = Box::pin(stream! {

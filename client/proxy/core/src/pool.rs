@@ -50,8 +50,10 @@ pub type Key = u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     Any,
-    /// The server refuses further logins.
+    /// A login is under way already.
     Existing,
+    /// The server refuses further logins. One in place of another client's private connection is not a further one.
+    NoFurther,
     /// The server has to check this login.
     New,
 }
@@ -141,6 +143,7 @@ impl<C, W> Pool<C, W> {
         }
         let replaced = match need {
             Need::Existing => return None,
+            Need::NoFurther => Some(self.evict(|idle| idle.key == key)?),
             _ if self.open() < self.size => None,
             _ => Some(self.evict(|_| true)?),
         };
@@ -169,11 +172,14 @@ impl<C, W> Pool<C, W> {
     /// The next waiter that can go on.
     pub fn serve(&mut self, is_gone: impl Fn(&W) -> bool) -> Option<(Waiter<W>, Grant<C>)> {
         while self.can_lend() && (!self.idle.is_empty() || self.open() < self.size) {
-            let opener = self.waiters.iter().position(|waiter| waiter.need != Need::Existing);
+            let opener = self.waiters.iter().position(|waiter| matches!(waiter.need, Need::Any | Need::New));
             let latest = opener.map_or(Time::MAX, |index| self.waiters[index].since + TURN);
             let user = self.waiters.iter().take_while(|waiter| waiter.since <= latest).position(|waiter| {
                 waiter.need != Need::New
-                    && self.idle.iter().any(|idle| idle.serves(waiter.key, waiter.client))
+                    && self.idle.iter().any(|idle| {
+                        idle.serves(waiter.key, waiter.client)
+                            || waiter.need == Need::NoFurther && idle.key == waiter.key
+                    })
             });
             let waiter = self.waiters.remove(user.or(opener)?)?;
             if !is_gone(&waiter.session) {

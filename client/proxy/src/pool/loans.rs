@@ -112,7 +112,7 @@ impl Router {
                 && state.queue.places().contains_key(&key)
         };
         if is_full {
-            return Box::pin(timeout(RESPITE, pool.take(key, Need::Existing, self.client))).await.ok();
+            return Box::pin(timeout(RESPITE, pool.take(key, Need::NoFurther, self.client))).await.ok();
         }
         Some(pool.take(key, if self.needs_new_connection { Need::New } else { Need::Any }, self.client).await)
     }

@@ -30,7 +30,10 @@ impl Relay {
         let result = if is_terminated { served } else { self.confirm_absence().await.and(served) };
         self.publish();
         self.router.return_unused();
-        self.router.links.iter_mut().flatten().for_each(|link| link.must_end = is_terminated);
+        for link in self.router.links.iter_mut().flatten() {
+            link.must_end = is_terminated;
+            link.leave_streak();
+        }
         if self.session.is_idle() {
             self.router.links.iter_mut().filter_map(Option::take).for_each(Link::close);
         }

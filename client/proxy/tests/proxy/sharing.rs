@@ -82,6 +82,14 @@ async fn a_new_password_and_a_termination_lock_the_old_one_out() {
             new.batch_execute("BEGIN").await.unwrap();
             assert_eq!(code(old.simple_query("SELECT").await), "ok");
             new.batch_execute("COMMIT").await.unwrap();
+            // A client that leaves in a transaction is no termination.
+            let leaving = lab.log_in(STRONG, &format!("password={password}")).await.unwrap();
+            leaving.batch_execute("BEGIN").await.unwrap();
+            drop(leaving);
+            lab.until(0, "count(*) = 1 FROM pg_stat_activity WHERE usename = 'app'").await;
+            new.batch_execute("BEGIN").await.unwrap();
+            assert_eq!(code(old.simple_query("SELECT").await), "ok");
+            new.batch_execute("COMMIT").await.unwrap();
             lab.admin(0, TERMINATE).await;
             lab.until(0, NONE_LEFT).await;
         }
@@ -110,6 +118,8 @@ async fn and_of_those_of_another_server() {
     let mut client = lab.raw(CAUSAL).await;
     eventually("a read on the standby", async || client.sql(WHERE).await == "=b SELECT ZI").await;
     assert!(client.texts.ends_with("DateStyle\0German, DMY\0"), "{}", client.texts);
+    let writable = "SELECT set_config('transaction_read_only', 'off', false)";
+    assert_eq!(lab.raw(CAUSAL).await.sql(writable).await, "=off SELECT ZI");
     client.sql("BEGIN").await;
     assert!(client.texts.ends_with("DateStyle\0ISO, MDY\0"), "{}", client.texts);
 }
@@ -182,6 +192,18 @@ async fn roles_have_their_own_sizes_and_share_the_limit_of_the_server() {
     lab.proxy.reload(config(&format!("{keys}\npool_idle_timeout = '1s'"), "hold = '100ms'")).unwrap();
     assert_eq!(others[1].sql("SELECT").await, "57P03 ZI");
     until_connections(&lab, 0, 0).await;
+}
+
+#[tokio::test]
+async fn a_private_connection_makes_room_under_the_limit_of_its_role() {
+    let lab = pooled(&[], 5).await;
+    lab.admin(0, "ALTER ROLE raw CONNECTION LIMIT 1").await;
+    let (mut owner, mut other) = (lab.raw(STRONG).await, lab.raw(STRONG).await);
+    assert_eq!(
+        owner.sql("CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'").await,
+        "CREATE ZI"
+    );
+    assert_eq!(other.sql("SELECT 1").await, "=1 SELECT ZI");
 }
 
 fn order(lab: &Lab, filter: SessionFilter, ends: bool) -> Vec<ClientSession> {

@@ -228,7 +228,9 @@ impl Session {
             _ if self.gate == Gate::Silent => None,
             b"25006" if field(error, b'R') == b"require_lease" => Some(Refusal::NoLease),
             b"25006" if self.is_causal_read() => Some(Refusal::NeedsPrimary),
-            b"0A000" | b"55000" | b"XX000" if self.is_causal_read() => Some(Refusal::MayNeedPrimary),
+            b"0A000" | b"25001" | b"55000" | b"XX000" if self.is_causal_read() => {
+                Some(Refusal::MayNeedPrimary)
+            }
             b"40001" if is_reader && field(error, b'R') != b"exec_stmt_raise" => {
                 Some(Refusal::RecoveryConflict)
             }

@@ -174,6 +174,12 @@ fn a_private_connection_serves_only_its_client_and_ends_with_it() {
     pool.put(1, Some("private"), owner, Time::ZERO);
     assert_eq!(pool.take(1, Need::Any, Some(9)), Some(Grant::Use("shared")));
     assert_eq!(pool.take(1, Need::Any, Some(9)), Some(Grant::Open(Some("private"))));
+
+    pool.size = 5;
+    pool.wait(Waiter { key: 1, need: Need::NoFurther, client: Some(9), since: Time::ZERO, session: () });
+    assert!(pool.serve(|()| false).is_none());
+    pool.put(1, Some("private"), owner, Time::ZERO);
+    assert_eq!(pool.serve(|()| false).map(|(_, grant)| grant), Some(Grant::Open(Some("private"))));
 }
 
 #[test]
