@@ -40,6 +40,11 @@ impl Client {
         self.raw.send(&requests.iter().flatten().flat_map(Message::encode).collect::<Vec<_>>()).await;
     }
 
+    /// If the connection is closed or stuck, the next answer shows it.
+    pub async fn send_bytes(&mut self, bytes: &[u8]) {
+        drop(tokio::time::timeout(PATIENCE, self.raw.try_send(bytes)).await);
+    }
+
     pub async fn ask(&mut self, request: &[Message]) -> Answer {
         self.send(&[request.to_vec()]).await;
         self.receive(request).await
@@ -59,6 +64,8 @@ impl Client {
                     self.parameters.insert(text(name), text(value));
                     continue;
                 }
+                // These have times and process ids, and differ between two direct connections too.
+                b'N' if matches!(field(&body, b'V'), b"DEBUG" | b"LOG") => continue,
                 // Drivers look at the routine of this error only.
                 b'E' if field(&body, b'C') == b"0A000" => format!("0A000 {}", text(field(&body, b'R'))),
                 b'E' | b'N' => [b'C', b'M', b'D'].map(|code| text(field(&body, code))).join(" "),

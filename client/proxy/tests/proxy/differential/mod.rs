@@ -3,6 +3,7 @@
 //! `REGENT_TEST_MINUTES` plays fresh seeds for that long, and `REGENT_TEST_SEED` repeats one.
 
 mod client;
+mod crowd;
 mod cuts;
 mod results;
 mod script;
@@ -57,8 +58,11 @@ async fn pooled_sessions_get_them_too() {
     play_chosen(true).await;
 }
 
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|value| value.parse().expect(variable))
+}
+
 async fn play_chosen(is_pooled: bool) {
-    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect(name));
     if let Some(seed) = number("REGENT_TEST_SEED") {
         return play(seed..seed + 1, is_pooled).await;
     }
