@@ -521,7 +521,7 @@ def drill() -> None:
     admin("\n".join(commands("maintenance.md", "Rehearse a total loss")))
     copy = machines["warsaw"]
     expect("the drill has all rows", int(copy.shell(f"{PSQL} 'SELECT count(*) FROM written' shop")), Load.acknowledged)
-    expect("it runs no jobs", copy.shell(f"{PSQL} 'SHOW cron.max_running_jobs'"), "0")
+    expect("it runs no jobs", copy.shell(f"{PSQL} 'SHOW cron.database_name'"), "none_in_a_drill")
     copy.shell(f"{PSQL} 'DELETE FROM written' shop")
     timeline = copy.shell(f"{PSQL} 'SELECT pg_walfile_name(pg_switch_wal())'")[:8]
     expect("it archives nothing", copy.shell(f"{PSQL} 'SHOW archive_mode'"), "off")

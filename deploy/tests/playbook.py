@@ -33,6 +33,7 @@ class Playbook:
         self.has_old_backups = True
         self.failing = "no command"
         self.log: list[str] = []
+        self.shown: list[str] = []
         (directory / "pki").mkdir()
         for name in ["pki/revoked.pem", "database.sql"]:
             (directory / name).write_text(name)
@@ -56,7 +57,7 @@ class Playbook:
         records.save(file, records.load(file, []) + [defaults | one for one in entries])
         self.removed[name] = [one["certificate"] for one in entries]
 
-    def regent(self, *command: str, accepted: Collection[int] = ()) -> str:
+    def regent(self, *command: str, accepted: Collection[int] = (), with_remarks: bool = False) -> str:
         line = " ".join(command).removeprefix("regent ").removesuffix(" --timeout 60s")
         if line == "status -o json":
             return json.dumps(self.status)
@@ -86,6 +87,7 @@ class Playbook:
                 self.group["system_id"] = "restored"
                 self.is_empty = False
                 self.end_problems("kind", "backup_failed")
+                return "   0.0 s  fetching\nRecovered to: 0/5\n" if with_remarks else ""
         return ""
 
     def setup(self, name: str, arguments: tuple[str, ...]) -> list[str]:
@@ -151,7 +153,7 @@ class Playbook:
         if among := re.search(r"in regent_run\.(\w+)", task):
             chosen = shared["regent_run"][among[1]]
         for name in chosen:
-            runner = steps.Steps(name, shared | {"ansible_play_hosts_all": names}, lambda *_: "", lambda _: None)
+            runner = steps.Steps(name, shared | {"ansible_play_hosts_all": names}, lambda *_: "", self.shown.append)
             result = getattr(runner, found[1])()
             if "register: regent_plan" in task:
                 shared["hostvars"][name]["regent_plan"] = result

@@ -261,6 +261,35 @@ class Runs(unittest.TestCase):
         self.assertEqual(log[-3:], ["./create-groups", restore, "database.sql"])
         self.expect_refusal("would discard its data", restore="latest")
 
+    def test_a_rebuild_shows_its_result_and_is_not_finished_with_another_target(self) -> None:
+        self.lose_all()
+        with patch.object(Playbook, "psql", side_effect=[["t"], Stop("no SQL")]), self.assertRaisesRegex(Stop, "no SQL"):
+            self.playbook.play(restore="latest")
+        self.assertEqual([line for line in self.playbook.shown if "note:" in line], ["orders: note: Recovered to: 0/5"])
+        self.expect_refusal("restored to latest already", restore="2026-11-23T14:00:00Z")
+        self.assertEqual(self.playbook.play(restore="latest"), ["database.sql"])
+
+    def test_no_node_is_given_up_if_its_instance_cannot_leave(self) -> None:
+        self.playbook.group["mode"] = "quorum 2"
+        self.playbook.depart("eu-west", has_instance=True)
+        self.expect_refusal("too few standbys", give_up=3)
+        gone = [members.Departure("agent", "", None, "orders", PRIMARY)]
+        new = [Host(name, group="orders", plan={"enable": ["regent-agent"]}) for name in "ab"]
+        for mode, hosts, has_rules, expected in [
+            ("async", [], False, "No host"),
+            ("bounded 100ms", new[:1], False, "too few"),
+            ("bounded 100ms", new, True, "[[access]]"),
+            ("bounded 100ms", new, False, "None"),
+        ]:
+            self.assertIn(expected, str(members.needed_instance(self.playbook.group | {"mode": mode}, hosts, gone, has_rules)))
+
+    def test_a_run_with_some_hosts_does_not_excuse_what_stopped_the_last_one(self) -> None:
+        Cluster(self.playbook.directory, patience=0).remember([])
+        self.playbook.add_problem("software_missing", EUROPE)
+        self.playbook.play(("us-west",))
+        with patch.object(Playbook, "end_problems"), self.assertRaisesRegex(Stop, "software_missing"):
+            self.playbook.play()
+
     def test_a_rebuild_that_finds_only_its_own_backups_fails_until_it_has_restored(self) -> None:
         self.lose_all()
         self.playbook.has_old_backups = False

@@ -24,12 +24,12 @@ class Cluster:
         # It outlives a run that stops. Otherwise the next one would accept the problem, and spread its cause.
         self.known_file = directory / "known-problems.json"
 
-    def run(self, *command: str, accepted: Collection[int] = (0,)) -> str:
+    def run(self, *command: str, accepted: Collection[int] = (0,), with_remarks: bool = False) -> str:
         shell = ["sh", "-c", '. ./admin.env && exec "$@"', "sh", *command]
         done = subprocess.run(shell, cwd=self.directory, input="", capture_output=True, text=True, check=False)
         if done.returncode not in accepted:
             raise Stop(f"`{' '.join(command)}` exited with {done.returncode}:\n{done.stdout}{done.stderr}")
-        return done.stdout
+        return done.stderr + done.stdout if with_remarks else done.stdout
 
     def status(self) -> Json:
         status: Json = json.loads(self.run("regent", "status", "-o", "json", accepted=(0, 1)))

@@ -92,6 +92,26 @@ def obstacle(status: Json, hosts: Collection[Host], unstarted: Collection[int], 
     return None
 
 
+def needed_instance(group: Json, hosts: Collection[Host], departures: Collection[Departure], has_rules: bool) -> str | None:
+    """Why the group could not let its departing instances go. That must show before a node is given up for good."""
+    name = group["name"]
+    if not any(one.group == name and one.instance in group["instance_names"] for one in departures):
+        return None
+    staying = [host for host in hosts if host.group == name and not host.is_edge]
+    kind, *numbers = group["mode"].split()
+    standbys = 0 if kind == "async" else int(numbers[-1]) if numbers and numbers[-1].isdecimal() else 1
+    if not staying:
+        return (
+            f"No host of the file could be the primary of {name}. Put one back, or first end the group with "
+            "`regent union remove` if it is in a union, and `regent group delete`."
+        )
+    if len(staying) <= standbys:
+        return f"Group {name} would have too few standbys for {group['mode']}: change that with `regent group set` first."
+    if has_rules and all(map(is_blank, staying)):
+        return f"With [[access]], the old hosts of {name} admit no new address. Add the new hosts, and remove the old ones later."
+    return None
+
+
 def listed(nodes: Collection[int]) -> str:
     return ",".join(map(str, sorted(nodes)))
 

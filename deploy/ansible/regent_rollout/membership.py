@@ -22,6 +22,11 @@ class Membership(Task):
             if self.name in self.inventory:
                 raise
             return [f"note: does not answer, so stop its services and its PostgreSQL if it ever returns ({error})"]
+        except Stop as error:
+            # A broken host must not keep its certificates valid.
+            if self.name in self.inventory:
+                raise
+            return [f"note: is not cleaned up, so see to it that its services and its PostgreSQL stay stopped ({error})"]
 
     def plan_removal(self) -> Json:
         lines = self.stop_departed(is_check=True)

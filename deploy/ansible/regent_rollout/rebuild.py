@@ -1,5 +1,7 @@
 """Fills a new group from the backups of a lost one, and keeps applications out of it until then."""
 
+import re
+
 from . import decide, records
 from .cluster import Stop
 from .decide import Json
@@ -8,6 +10,7 @@ from .task import Task
 
 IS_EMPTY = """SELECT NOT EXISTS (SELECT FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1'))
     AND NOT EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p'))"""
+PROGRESS_LINE = re.compile(r" *[0-9.]+ s  ")
 ADVICE = "To rebuild a lost cluster from these backups, add -e restore=latest."
 
 
@@ -45,13 +48,25 @@ class Rebuild(Task):
         name = group["name"]
         empty = self.progress.restores.setdefault(name, group["system_id"])
         if group["system_id"] != empty:
+            if self.progress.restore_target != self.target:
+                raise Stop(
+                    f"Group {name} is restored to {self.progress.restore_target} already. Finish with that value, "
+                    "and then go to another time with `regent restore --target-time`."
+                )
             return
         if self.remote.psql(IS_EMPTY) != ["t"]:
             raise Stop(f"Group {name} has data, which a restore would discard. If you mean that: `regent restore`")
+        self.progress.restore_target = self.target
         self.save()
         time = [] if self.target == "latest" else ["--target-time", self.target]
-        self.change(name, "regent", "restore", name, *time, "--allow", "other-database", "--yes")
-        if not self.is_check and self.cluster.group(name)["system_id"] == empty:
+        command = ["regent", "restore", name, *time, "--allow", "other-database", "--yes"]
+        self.report(name, [" ".join(command)])
+        if self.is_check:
+            return
+        # It names the point reached, damaged backups, and settings that did not come back.
+        said = self.cluster.run(*command, with_remarks=True).splitlines()
+        self.report(name, [f"note: {line}" for line in said if not PROGRESS_LINE.match(line)])
+        if self.cluster.group(name)["system_id"] == empty:
             raise Stop(
                 f"The repository has only backups of the new, empty database of {name}. "
                 "Mount the lost cluster's storage, or correct `group` and [backup], and run the playbook again."

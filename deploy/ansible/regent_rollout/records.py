@@ -29,6 +29,8 @@ class Progress:
     new_groups: list[str] = field(default_factory=list)
     # The system identifier of the empty database that a restore replaces, by group.
     restores: dict[str, str] = field(default_factory=dict)
+    # The target of those restores.
+    restore_target: str | None = None
     # Nodes that are yet to join and vote, and those of them that have never run.
     new_nodes: list[int] = field(default_factory=list)
     unstarted_nodes: list[int] = field(default_factory=list)

@@ -70,6 +70,10 @@ class Steps(Membership, rebuild.Rebuild):
         leaving = members.leaving_nodes(status, self.departures)
         if obstacle := members.obstacle(status, self.hosts, self.progress.unstarted_nodes, leaving):
             raise Stop(obstacle)
+        has_access_rules = any(config(self.directory, name, "proxy").get("access") for name in self.inventory)
+        for group in status["groups"]:
+            if obstacle := members.needed_instance(group, self.inventory.values(), self.departures, has_access_rules):
+                raise Stop(obstacle)
         self.expect_restorable({group["name"] for group in status["groups"]}.difference(self.progress.new_groups))
         running = decide.in_order(status, [host for host in self.hosts if not decide.is_new(status, host)])
         new = [host for host in self.hosts if host not in running]
@@ -233,6 +237,8 @@ class Steps(Membership, rebuild.Rebuild):
         opened = {group["name"] for group in self.groups() if any(host.instance == group["primary"] for host in self.hosts)}
         self.progress.new_groups = [name for name in self.progress.new_groups if name not in opened]
         self.progress.restores = {name: one for name, one in self.progress.restores.items() if name not in opened}
+        if not self.progress.restores:
+            self.progress.restore_target = None
         self.save()
         # What has stopped the last run may come and go.
         quiet = QUIET_SECONDS if self.variables["regent_run"]["is_repeated"] else 0
@@ -240,4 +246,6 @@ class Steps(Membership, rebuild.Rebuild):
         known = self.cluster.known()
         left = [text for one, text in decide.problems(self.cluster.status(), self.hosts).items() if one in known]
         self.report("cluster", [f"note: this problem is older than the run: {text}" for text in left])
-        self.cluster.known_file.unlink(missing_ok=True)
+        # A run with some hosts has not seen all that may have stopped the last one.
+        if not (self.is_limited and self.variables["regent_run"]["is_repeated"]):
+            self.cluster.known_file.unlink(missing_ok=True)

@@ -23,12 +23,20 @@ stop_postgres() {
     fail "PostgreSQL has not stopped in two minutes: see $data.log"
 }
 
-stop() {
-    echo "stop $unit"
-    [ "$mode" = run ] || return 0
-    # Its package may have been removed.
-    if systemctl cat "$unit" >/dev/null 2>&1; then systemctl disable --now --quiet "$unit"; fi
-    data=$(sed -n "s/^data_dir *= *[\"']\(.*\)[\"'].*/\1/p" "$config")
+# Fails unless this host has the program. With another certificate, it is the successor.
+find_program() {
+    program=${1%%:*} certificate=$etc/${1#*:}
+    config=$etc/$program.toml unit=regent-$program
+    [ "$program" != node ] || unit=regentd
+    grep -qsF "$certificate.pem" "$config" || return 1
+    data=$(sed -n "s/^data_dir *= *[\"']\(.*[^/]\)\/*[\"'].*/\1/p" "$config")
+}
+
+# Its package may have been removed.
+control() { ! systemctl cat "$unit" >/dev/null 2>&1 || systemctl "$1" --quiet "$unit"; }
+
+clean_up() {
+    control disable
     case $program in
     node)
         # A new node needs an empty directory.
@@ -40,7 +48,6 @@ stop() {
         fi
         ;;
     agent)
-        stop_postgres
         echo "keep $data"
         rm -f "$etc/replication.password" "$etc/link.password" "$etc/backup.secret"
         ;;
@@ -52,11 +59,19 @@ stop() {
 [ "$(id -u)" = 0 ] || fail "run the playbook with --user root, or --become"
 # The address may belong to another machine by now.
 if [ ! -e "$etc/ca.pem" ] || printf '%s\n' "$authority" | grep -qvxFf "$etc/ca.pem"; then exit 0; fi
+# All stop first, because a broken disk may fail what follows.
 for departure; do
-    program=${departure%%:*} certificate=$etc/${departure#*:}
-    config=$etc/$program.toml unit=regent-$program
-    [ "$program" != node ] || unit=regentd
-    # With another certificate, it is the successor.
-    if grep -qsF "$certificate.pem" "$config"; then stop; fi
-    [ "$mode" != run ] || rm -f "$certificate.key" "$certificate.pem"
+    find_program "$departure" || continue
+    if [ "$program" = node ] && [ -e "$data/identity.json" ] && mountpoint -q "$data" && [ "$mode" = check ]; then
+        fail "$data is a mount point, and cannot be set aside for a new node: set [node] data_dir to a directory in it"
+    fi
+    echo "stop $unit"
+    [ "$mode" = run ] || continue
+    control stop
+    [ "$program" != agent ] || stop_postgres
+done
+[ "$mode" = run ] || exit 0
+for departure; do
+    if find_program "$departure"; then clean_up; fi
+    rm -f "$certificate.key" "$certificate.pem"
 done

@@ -86,7 +86,8 @@ pub fn load(file: &Path, document: &Document, own: &DocumentMut) -> Result<Clust
 
 fn combine(original: &Cluster, original_file: &Path, own: &DocumentMut) -> DocumentMut {
     let mut all = DocumentMut::new();
-    for key in INHERITED {
+    // The original's policy may not fit another mode.
+    for key in INHERITED.into_iter().filter(|key| *key != "policy" || !own.contains_key("mode")) {
         if let Some(item) = original.source.get(key) {
             all[key] = item.clone();
         }
@@ -122,6 +123,7 @@ fn parameters(original: &Cluster) -> InlineTable {
     }
     // The restored database would consume the original's subscriptions, and run its jobs.
     parameters.insert("max_logical_replication_workers", Value::from(0));
-    parameters.insert("cron.max_running_jobs", Value::from(0));
+    // Only later releases of pg_cron can be switched off. All of them find no jobs in a database that does not exist.
+    parameters.insert("cron.database_name", Value::from("none_in_a_drill"));
     parameters
 }
