@@ -32,6 +32,7 @@ fn each_kind_of_problem_has_one_alert_and_each_alert_its_section() {
         ProblemKind::UnloggedTables,
         ProblemKind::TimelineGap,
         ProblemKind::NoBackup,
+        ProblemKind::OlderBackupDamaged,
         ProblemKind::ManualFailover,
     ];
     let mut expected: Vec<&str> =

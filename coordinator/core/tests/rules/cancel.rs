@@ -84,6 +84,7 @@ fn a_standby_whose_copy_is_refused_says_so_while_it_streams_and_is_not_rewound()
 
     let mut halted = known.clone();
     halted.stopped.insert(instance("b"));
+    halted.succession.clear();
     assert_eq!(agent_in("b", &halted).reinit_source(), None, "an operator's stop needs no room");
 
     let mut restored = known.clone();
