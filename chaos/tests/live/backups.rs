@@ -183,7 +183,9 @@ fn a_rehearsed_backup_rebuilds_a_lost_cluster() {
     });
     with_backups(&repository, async |admin, table| {
         admin.configure_all([table; 3]).await?;
-        admin.step(HOME, "takes_over_from_lost_group").await
+        admin.step(HOME, "takes_over_from_lost_group").await?;
+        admin.step(HOME, "waits_for_silence").await?;
+        admin.step(HOME, "backs_up_again").await
     });
 }
 

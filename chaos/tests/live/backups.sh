@@ -247,10 +247,15 @@ adds_tablespace() {
 takes_over_from_lost_group() {
     eventually shows 'never had'
     ends 6 'allow other-database' regent restore "$GROUP" --yes
-    last=$(ls "$REPOSITORY"/*/backup/*)
+    ls "$REPOSITORY"/*/backup/* >"$SHARED/backups"
     restore_item --yes --allow other-database
     has_items 1000
-    PATIENCE=100 eventually ends 1 '' lists "$last"
+}
+
+waits_for_silence() { PATIENCE=85 eventually grep 'taking the repository over' "$PGHOST/agent.log"; }
+
+backs_up_again() {
+    eventually ends 1 '' lists "$(cat "$SHARED/backups")"
     regent status "$GROUP" --wait 40s
 }
 
