@@ -59,6 +59,8 @@ exports_backup_metrics() {
 gets_item_back() {
     eventually on_primary 'TABLE later'
     date -u +%FT%T.%6NZ >"$SHARED/discarded"
+    # A recovery finds that time only by a later commit, and a quick restore ends before the agent has made one.
+    on_primary 'SELECT pg_current_xact_id()'
     ends 0 '.*is restored' restore_item --yes
     [[ ${BASH_REMATCH[0]} != *'psql failed'* ]]
     has_items 1000
