@@ -112,7 +112,12 @@ pub async fn log_in(server: &mut Wire, startup: Startup, mut proof: Proof<'_>) -
 pub async fn ask_method(mut server: Wire, startup: &Startup) -> Result<Method, Failure> {
     server.send(&startup.identity().packet()?).await?;
     match server.receive().await? {
-        (b'R', body) if body == [0, 0, 0, scram::OK] => Ok(Method::Trust),
+        (b'R', body) if body == [0, 0, 0, scram::OK] => {
+            // The backend counts against the connection limits until it has ended, which closes the socket.
+            let _ = server.send(&message(b'X', &[])).await; // it may have ended already
+            while server.receive().await.is_ok() {}
+            Ok(Method::Trust)
+        }
         (b'R', body) if scram::is_requested(&body) => Ok(Method::Scram),
         (b'R', _) => Ok(Method::Relayed),
         (b'E', body) => Err(Notice::decode(&body).into()),

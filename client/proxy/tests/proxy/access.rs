@@ -282,3 +282,25 @@ async fn oauth_is_not_taken_for_scram() {
         assert!(ask_method(wire, &Default::default()).await.ok() == Some(expected), "{mechanisms}");
     }
 }
+
+#[tokio::test]
+async fn the_backend_that_told_of_trust_has_ended_before_the_login_goes_on() {
+    let listener = tokio::net::TcpListener::bind((LOCAL, 0)).await.unwrap();
+    let wire = Wire::plain(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap()).unwrap();
+    let mut server = Wire::plain(listener.accept().await.unwrap().0).unwrap();
+    server.send(&regent_pgwire::scram::request(regent_pgwire::scram::OK, &[])).await.unwrap();
+    let startup = Default::default();
+    let mut asking = Box::pin(ask_method(wire, &startup));
+    let terminated = async {
+        while !server.input.ends_with(b"X\0\0\0\x04") {
+            server.fill().await.unwrap();
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = &mut asking => panic!("the backend still counts against its role's limit"),
+        () = terminated => {}
+    }
+    drop(server);
+    assert!(asking.await.ok() == Some(Method::Trust));
+}
