@@ -45,6 +45,8 @@ struct Schedule {
     replacements: BTreeMap<u32, (u32, Instant)>,
     /// The repositories that need a full backup because a rehearsal has failed.
     doubted: BTreeSet<u32>,
+    /// The repository of the last step. The next round begins behind it, because one may always be due.
+    served: u32,
 }
 
 impl Work<'_> {
@@ -115,8 +117,12 @@ impl Work<'_> {
             return Box::pin(self.fulfill(wanted, &found, schedule)).await.map(|()| Duration::ZERO);
         }
         let intervals = self.intervals();
-        for (&number, assessment) in &found.assessments {
+        let later = found.assessments.range(schedule.served + 1..);
+        for (&number, assessment) in later.chain(found.assessments.range(..=schedule.served)) {
             let next = assessment.next(&self.findings(number), intervals, &found.source, unix_ms() / 1_000);
+            if next.is_some() {
+                schedule.served = number;
+            }
             match next {
                 _ if schedule.doubted.contains(&number) => {
                     Box::pin(self.back_up(number, Kind::Full, schedule)).await?;
