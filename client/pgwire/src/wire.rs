@@ -187,15 +187,13 @@ impl Wire {
         self.poll_read(&mut Context::from_waker(Waker::noop()), &mut Buffer::default()).is_ready()
     }
 
-    /// Sends no more. Returns a copy of the socket, on which the end of the other side can be awaited.
-    pub fn hang_up(&self) -> io::Result<std::net::TcpStream> {
+    /// A copy of the socket, on which the end of the other side can be awaited.
+    pub fn copy_socket(&self) -> io::Result<std::net::TcpStream> {
         let stream = match &self.socket {
             Either::Left(stream) => stream,
             Either::Right(stream) => stream.get_ref().0,
         };
-        let copy = SockRef::from(stream).try_clone()?;
-        copy.shutdown(std::net::Shutdown::Write)?;
-        Ok(copy.into())
+        Ok(SockRef::from(stream).try_clone()?.into())
     }
 
     /// Sends no more, and discards what arrives until the other side has closed.

@@ -265,8 +265,11 @@ impl Login {
     ) -> Result<Arc<Admitted>, Failure> {
         let classes = &self.group.shared.classes;
         let is_known = router.account.secret.is_some() || self.can_be_trusted(standing);
-        router.pool_size =
-            self.settings.config.pool_size_of(router.account.startup.user()).filter(|_| is_known);
+        router.pool_size = self
+            .settings
+            .config
+            .pool_size_of(router.account.startup.user())
+            .filter(|_| is_known && !standing.is_unpooled);
         let mut record = None;
         if router.pool_size.is_some() {
             let lock =

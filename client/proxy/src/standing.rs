@@ -16,6 +16,8 @@ pub(crate) struct Standing {
     pub is_doubtful: bool,
     /// It changes with whatever else decides a login, or what a new session starts with.
     pub stamp: Option<String>,
+    /// Its role or database has `regent_proxy.pooling = off`.
+    pub is_unpooled: bool,
     /// The server that has answered.
     pub source: Name,
 }
@@ -48,6 +50,13 @@ impl Standing {
                  FROM pg_catalog.pg_roles r, pg_catalog.pg_database d WHERE {is_role} AND pg_catalog.namesend(datname) = {}",
                 bytea(startup.database())
             );
+            sql += &format!(
+                "; SELECT pg_catalog.split_part(entry, '=', 2)::bool \
+                 FROM pg_catalog.pg_roles r, pg_catalog.pg_database d, pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) entry \
+                 WHERE {is_role} AND pg_catalog.namesend(datname) = {} AND setdatabase IN (0, d.oid) AND setrole IN (0, r.oid) \
+                 AND pg_catalog.starts_with(entry, 'regent_proxy.pooling=') ORDER BY setrole DESC, setdatabase DESC LIMIT 1",
+                bytea(startup.database())
+            );
         }
         sql
     }
@@ -68,6 +77,7 @@ impl Standing {
             is_expired,
             is_doubtful: is_expired || rows.get(2).is_none_or(|row| row != "t"),
             stamp: rows.get(3).cloned(),
+            is_unpooled: rows.get(4).is_some_and(|row| row == "f"),
             source: Name::default(),
         })
     }

@@ -87,8 +87,8 @@ pub(crate) struct Link {
     /// The one that it has logged in with, as in [`Credential`].
     pub password: Option<[u8; 32]>,
     pub streak: Option<Arc<Streak>>,
-    /// Its backend must not outlive it, even without a pool.
-    pub must_end: bool,
+    /// An administrator has ended its session, and its backend is terminated after this time.
+    pub ends_after: Option<Duration>,
 }
 
 impl Drop for Link {
@@ -96,7 +96,7 @@ impl Drop for Link {
         if let Some(streak) = &self.streak {
             streak.interrupt();
         }
-        if self.place.is_some() || self.must_end {
+        if self.place.is_some() || self.ends_after.is_some() {
             Endings::add(self);
         }
     }
@@ -108,7 +108,7 @@ impl Link {
         instance: Arc<Instance>,
         account: &Account,
         side: Side,
-        client: Option<&mut Wire>,
+        mut client: Option<&mut Wire>,
         place: Option<Place>,
     ) -> Result<Link, Failure> {
         // A client that is slow to answer must not hold up other logins.
@@ -136,27 +136,34 @@ impl Link {
         } else if side == Side::Reader {
             startup.set("default_transaction_read_only", "on");
         }
-        let mut wire = match instance.reserve.take_wire().await {
-            Some(wire) => wire,
-            None => instance.connect(&group.shared.settings()).await?,
-        };
-        let proof = match (&account.secret, client) {
-            (Some(secret), _) => {
-                Proof::Scram { secret, is_expected: account.expects_scram.swap(false, Relaxed) }
+        let (wire, welcome) = loop {
+            let mut wire = match instance.reserve.take_wire().await {
+                Some(wire) => wire,
+                None => instance.connect(&group.shared.settings()).await?,
+            };
+            // A client answers the server's question only once. With a place, the server trusts it.
+            let can_repeat = client.is_none() || place.is_some();
+            let proof = match (&account.secret, client.as_deref_mut()) {
+                (Some(secret), _) => {
+                    Proof::Scram { secret, is_expected: account.expects_scram.swap(false, Relaxed) }
+                }
+                (None, Some(client)) => Proof::Client(client),
+                (None, None) => Proof::None,
+            };
+            match log_in(&mut wire, startup.clone(), proof).await {
+                Err(Failure::Refused(error)) if error.code == "53300" => {
+                    let Some(idle) = instance.pools.in_the_way(&error, &startup, place.as_ref()) else {
+                        return Err(error.into());
+                    };
+                    Box::pin(idle.retire()).await;
+                    if !can_repeat {
+                        return Err(io::Error::other(error.message).into());
+                    }
+                    // The refused backend counts too, until it has ended.
+                    let _ = tokio::time::timeout(FAREWELL, wire.fill()).await;
+                }
+                welcome => break (wire, welcome?),
             }
-            (None, Some(client)) => Proof::Client(client),
-            (None, None) => Proof::None,
-        };
-        let welcome = match log_in(&mut wire, startup, proof).await {
-            // The caller tries again after such a failure. The limit of a role or database is not about other pools.
-            Err(Failure::Refused(error))
-                if error.code == "53300"
-                    && !error.message.starts_with("too many connections for")
-                    && instance.pools.make_room() =>
-            {
-                return Err(io::Error::other(error.message).into());
-            }
-            welcome => welcome?,
         };
         drop(permit);
         account.expects_scram.store(welcome.method == Method::Scram, Relaxed);
@@ -194,7 +201,7 @@ impl Link {
             reported,
             password: account.credential().password,
             streak: None,
-            must_end: false,
+            ends_after: None,
         })
     }
 

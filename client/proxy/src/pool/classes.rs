@@ -10,7 +10,7 @@ use regent_proxy_core::startup::{Greeting, LONGEST_NAME, Startup};
 use regent_proxy_core::{Side, Time};
 use regent_runtime::lock::Lock;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ const MOST_REMEMBERED: usize = 10_000;
 pub(crate) struct Class {
     id: u64,
     pub(super) owner: Owner,
-    /// Of a new pool, until the next look at the configuration.
-    pub(super) size: usize,
+    /// Of a new pool, as of the last look at the configuration.
+    pub(super) size: AtomicUsize,
     /// The gate's report of the OIDs of the roles and the database. `None` in a union, whose regions have their own.
     pub(super) oids: Option<String>,
     /// That of the last login, whose password is the most likely to work.
@@ -53,6 +53,10 @@ pub(crate) struct Classes {
 }
 
 impl Class {
+    pub(super) fn size(&self) -> usize {
+        self.size.load(Ordering::Relaxed)
+    }
+
     pub(super) fn key(&self, side: Side) -> Key {
         self.id << 1 | side as u64
     }
@@ -99,7 +103,7 @@ impl Classes {
                 Arc::new(Class {
                     id: self.count.fetch_add(1, Ordering::Relaxed) + 1,
                     owner: owner(&account.startup),
-                    size: queue.size,
+                    size: queue.size.into(),
                     oids: (!is_in_union).then(|| reports[0].to_owned()),
                     account: Mutex::new(account.clone()),
                     busy: Mutex::default(),

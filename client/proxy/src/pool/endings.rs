@@ -45,13 +45,21 @@ struct Backend {
     key: CancelKey,
     side: Side,
     opened: Time,
+    /// As in [`Link`].
+    ends_after: Option<Duration>,
 }
 
 impl Endings {
     /// For a link that is being dropped.
     pub fn add(link: &mut Link) {
-        let Ok(socket) = link.wire.hang_up() else { return };
-        let backend = Backend { id: link.id, key: link.welcome.key, side: link.side, opened: link.opened };
+        let Ok(socket) = link.wire.copy_socket() else { return };
+        let backend = Backend {
+            id: link.id,
+            key: link.welcome.key,
+            side: link.side,
+            opened: link.opened,
+            ends_after: link.ends_after,
+        };
         let endings = &link.instance.endings;
         endings.added.locked().push(Ending { socket, backend, _place: link.place.take() });
         endings.has_more.notify_one();
@@ -74,7 +82,7 @@ impl Ending {
     async fn finish(self, group: &Group, instance: &Instance) {
         let Ending { socket, backend, _place } = self;
         tokio::select! {
-            _ = until_closed(socket) => {}
+            _ = until_closed(socket, backend.ends_after.unwrap_or_default()) => {}
             () = group.until(|topology| !topology.is_current(&instance.name, backend.opened)) => {}
             never = backend.stop(group, instance) => match never {},
         }
@@ -82,19 +90,27 @@ impl Ending {
 }
 
 /// A backend leaves its socket open until its process has ended.
-async fn until_closed(socket: std::net::TcpStream) -> io::Result<u64> {
+async fn until_closed(socket: std::net::TcpStream, delay: Duration) -> io::Result<u64> {
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+    socket.shutdown(std::net::Shutdown::Write)?;
     tokio::io::copy(&mut TcpStream::from_std(socket)?, &mut tokio::io::sink()).await
 }
 
 impl Backend {
     async fn stop(self, group: &Group, instance: &Instance) -> Infallible {
         let round_trip = group.topology().server(&instance.name).map(|server| server.round_trip);
-        sleep(GRACE + round_trip.unwrap_or_default()).await;
+        sleep(self.ends_after.unwrap_or(GRACE + round_trip.unwrap_or_default())).await;
         loop {
             let position = self.position_of_primary(group, instance);
             // A cancel would let the rest of a pipeline run, so it is only for a backend that cannot commit.
             let _question = match position {
-                Some(since) => Some(group.doubts.add(Item::to_terminate(self.id, since), None)),
+                Some(since) => {
+                    let question = group.doubts.add(Item::to_terminate(self.id, since), None);
+                    instance.wanted.notify_one();
+                    Some(question)
+                }
                 None => {
                     let _ = timeout(PATIENCE, Box::pin(cancel::at_server(&group.shared, instance, self.key)))
                         .await;

@@ -49,6 +49,11 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
+    /// After the limit was lowered.
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.limit.most().is_some_and(|most| self.limit.used.load(Relaxed) > most)
+    }
+
     pub(super) fn is_claimed(&self) -> bool {
         self.limit.is_reached() && self.limit.claims.locked().iter().any(|claim| !claim.session.is_closed())
     }

@@ -57,13 +57,13 @@ impl Line {
         entries.sort_by_key(|entry| entry.began);
         let mut pools = BTreeMap::new();
         for Entry { class, began, .. } in entries.iter() {
-            pools.entry(&class.owner).or_insert((class.size, Vec::new())).1.push(*began);
+            pools.entry(&class.owner).or_insert((class.size(), Vec::new())).1.push(*began);
         }
         for (owner, (size, starts)) in pools {
             primary.pools.of(owner, size).ramp_up(ramp(&starts, round_trip, waits_for_standbys));
         }
         for Entry { class, session, .. } in entries.drain(..) {
-            let pool = primary.pools.of(&class.owner, class.size);
+            let pool = primary.pools.of(&class.owner, class.size());
             let (answer, granted) = oneshot::channel();
             let key = class.key(Side::Primary);
             let mut state = pool.state.locked();

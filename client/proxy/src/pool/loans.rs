@@ -45,7 +45,7 @@ impl Router {
         instance: Arc<Instance>,
         side: Side,
     ) -> Result<Link, Failure> {
-        let pool = instance.pools.of(&class.owner, class.size);
+        let pool = instance.pools.of(&class.owner, class.size());
         let key = class.key(side);
         let credential = self.account.credential();
         let is_in_use = || pool.state.locked().queue.places().contains_key(&key);

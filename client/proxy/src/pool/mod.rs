@@ -16,6 +16,7 @@ pub(crate) use spares::keep;
 use crate::now;
 use crate::upstream::Link;
 use regent_proxy_core::Time;
+use regent_proxy_core::notice::Notice;
 use regent_proxy_core::passwords::{Credential, Streak};
 use regent_proxy_core::pool::{self, Client, Grant, Idle, Key, Need, TURN, Waiter};
 use regent_proxy_core::session::Remains;
@@ -117,7 +118,23 @@ impl Pools {
         parked.map(|parked| parked.0.close()).is_some()
     }
 
-    /// For a server that is out of connections. Returns whether one was closed.
+    /// Takes an idle connection that counts against the limit for which a login was refused, and cannot serve instead.
+    pub fn in_the_way(&self, refusal: &Notice, startup: &Startup, place: Option<&Place>) -> Option<Link> {
+        let limited = ["too many connections for role", "too many connections for database"]
+            .iter()
+            .position(|text| refusal.message.starts_with(text));
+        let own = owner(startup);
+        let key = place.map(|place| place.key);
+        let pools = self.0.locked().clone();
+        let mut rivals =
+            pools.iter().filter(|(other, _)| limited.is_none_or(|part| other[part] == own[part]));
+        let parked = rivals.find_map(|(_, pool)| {
+            pool.state.locked().queue.evict(|idle| Some(idle.key) != key || idle.owner.is_some())
+        });
+        parked.map(|parked| parked.0)
+    }
+
+    /// Returns whether a connection was closed.
     pub fn make_room(&self) -> bool {
         self.close_one(|_| true)
     }
@@ -270,8 +287,9 @@ impl Drop for Place {
         self.slot = None;
         self.returned = self.returned.take().and_then(Limit::offer);
         let mut state = self.pool.state.locked();
-        if state.queue.open() > state.queue.size
-            && let Some(parked) = self.returned.take()
+        let is_over = state.queue.open() > state.queue.size;
+        if let Some(parked) =
+            self.returned.take_if(|parked| is_over || parked.0.slot.as_ref().is_some_and(Slot::is_over_limit))
         {
             parked.0.close();
         }

@@ -13,6 +13,7 @@ use regent_proxy_core::session::Remains;
 use regent_runtime::lock::Lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -56,6 +57,9 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
             },
         );
         let classes = group.shared.classes.sweep();
+        for class in &classes {
+            class.size.store(config.pool_size_of(&class.owner[0]).unwrap_or(class.size()), Relaxed);
+        }
         // A failover needs the candidate for itself.
         let primary = group.ready_instance().filter(|primary| primary.name != instance.name);
         let Some(primary) = primary.filter(|_| !classes.is_empty() && !is_draining) else { continue };
@@ -146,7 +150,7 @@ fn place_for_spare(class: &Class, own: usize, total: usize, candidate: &Instance
         return None;
     }
     let key = class.key(Side::Primary);
-    let pool = candidate.pools.of(&class.owner, class.size);
+    let pool = candidate.pools.of(&class.owner, class.size());
     let slot = candidate.limit.take(&pool)?;
     let queue = &mut pool.state.locked().queue;
     if queue.open() >= queue.size || queue.places().get(&key) >= Some(&spares(own, total, queue.size)) {

@@ -4,6 +4,8 @@ use super::Relay;
 use crate::upstream::Link;
 use crate::wire::Failure;
 use regent_proxy_core::notice::Notice;
+use regent_proxy_core::session::Activity;
+use regent_runtime::lock::Lock;
 use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
@@ -14,6 +16,8 @@ use tokio::time::timeout;
 const FAREWELL: Duration = Duration::from_secs(2);
 /// How long a busy client may take for its next request.
 const NEXT_REQUEST: Duration = Duration::from_millis(250);
+/// Of sessions that are ended together, the running ones go first. Otherwise they would get the others' locks, and commit.
+const HEAD_START: Duration = Duration::from_millis(300);
 
 impl Relay {
     pub async fn run(&mut self) {
@@ -30,16 +34,18 @@ impl Relay {
         let result = if is_terminated { served } else { self.confirm_absence().await.and(served) };
         self.publish();
         self.router.return_unused();
+        let is_running = self.listing.record.state.locked().activity == Activity::Active;
         for link in self.router.links.iter_mut().flatten() {
-            link.must_end = is_terminated;
+            link.ends_after = is_terminated.then_some(if is_running { Duration::ZERO } else { HEAD_START });
             link.leave_streak();
         }
-        if self.session.is_idle() {
+        if self.session.is_idle() && !is_terminated {
             self.router.links.iter_mut().filter_map(Option::take).for_each(Link::close);
         }
         self.router.links = [None, None];
         // This output may depend on a verdict that is not final, or its client does not read.
         if is_terminated && !self.session.output().is_empty() {
+            tracing::info!(parent: &self.span, "session ended: {}", Notice::terminated());
             return;
         }
         match &result {

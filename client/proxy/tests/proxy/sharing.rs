@@ -206,6 +206,72 @@ async fn a_private_connection_makes_room_under_the_limit_of_its_role() {
     assert_eq!(other.sql("SELECT 1").await, "=1 SELECT ZI");
 }
 
+#[tokio::test]
+async fn idle_connections_make_room_under_the_limit_of_a_role_or_a_database() {
+    let lab = pooled(&[], 5).await;
+    add_roles(&lab).await;
+    lab.admin(0, "CREATE DATABASE small CONNECTION LIMIT 1").await;
+    lab.admin(0, "ALTER ROLE app CONNECTION LIMIT 1").await;
+    let mut sessions = Vec::new();
+    for parameters in ["", "options='-c work_mem=77'", "dbname=small"] {
+        sessions.push(lab.log_in(STRONG, parameters).await.unwrap());
+    }
+    let mut other = Raw::open(lab.port(STRONG)).await;
+    assert_eq!(other.ask(&startup(&[("user", "one"), ("database", "small")])).await, "ZI", "{}", other.texts);
+    for session in sessions.iter().rev() {
+        assert_eq!(code(session.simple_query("SELECT").await), "ok");
+        assert_eq!(other.sql("SELECT 1").await, "=1 SELECT ZI");
+    }
+}
+
+#[tokio::test]
+async fn lower_limits_hold_for_busy_pools_and_for_emptied_ones_but_not_for_an_unpooled_role() {
+    let mut lab = pooled(&[], 3).await;
+    add_roles(&lab).await;
+    lab.admin(0, "ALTER ROLE one SET regent_proxy.pooling = off").await;
+    let mut clients = Vec::new();
+    for _ in 0..4 {
+        clients.push(lab.raw(STRONG).await);
+    }
+    for client in &mut clients[..3] {
+        client.sql("BEGIN").await;
+    }
+    lab.proxy.reload(config("pool_size = 3\npool_server_limit = 1", "hold = '20s'")).unwrap();
+    until_status(&lab.proxy, "/instances/0/pool_limit", 1).await;
+    clients[3].send(&query("BEGIN")).await;
+    until_status(&lab.proxy, "/instances/0/pools/0/waiting", 1).await;
+    clients[0].sql("COMMIT").await;
+    clients[1].sql("COMMIT").await;
+    until_connections(&lab, 0, 1).await;
+    assert_eq!(connect_as(&lab, "one").await.sql("SELECT 1").await, "=1 SELECT ZI");
+    clients[2].sql("COMMIT").await;
+    assert_eq!(clients[3].answer().await, "BEGIN ZT");
+    clients[3].sql("COMMIT").await;
+
+    lab.proxy.reload(config("pool_size = 2\npool_idle_timeout = '1s'", "hold = '20s'")).unwrap();
+    eventually("no pool is left", async || {
+        lab.proxy.status()["groups"][0]["instances"][0]["pools"][0].is_null()
+    })
+    .await;
+    clients[0].sql("BEGIN").await;
+    assert_eq!(lab.proxy.status()["groups"][0]["instances"][0]["pools"][0]["size"], 2);
+}
+
+#[tokio::test]
+async fn of_sessions_that_are_ended_together_none_commits_with_the_lock_of_another() {
+    let lab = pooled(&[], 2).await;
+    for holding in ["SELECT pg_advisory_lock(1)", "BEGIN; SELECT pg_advisory_xact_lock(1)"] {
+        let (mut holder, mut waiter) = (lab.raw(STRONG).await, lab.raw(STRONG).await);
+        holder.sql(holding).await;
+        waiter.send(&query("INSERT INTO t SELECT 1 FROM pg_advisory_xact_lock(1)")).await;
+        lab.until_waiting(0, "advisory", 1).await;
+        order(&lab, SessionFilter { role: Some("raw".into()), ..Default::default() }, true);
+        assert_eq!(waiter.answer().await, "57P01 closed");
+        until_connections(&lab, 0, 0).await;
+        assert_eq!(lab.rows(0).await, "");
+    }
+}
+
 fn order(lab: &Lab, filter: SessionFilter, ends: bool) -> Vec<ClientSession> {
     lab.proxy.obey(&ProxyOrder { cluster: String::new(), filter, ends }).unwrap().sessions
 }

@@ -5,7 +5,7 @@ use super::super::script::Message;
 use super::steps::SEATS;
 use super::{Failure, POOLED};
 use crate::lab::*;
-use crate::server::{PATIENCE, eventually};
+use crate::server::{LONG, PATIENCE, eventually, until};
 use nix::sys::signal::Signal;
 use regent_proxy::{Config, Proxy};
 use std::time::{Duration, Instant};
@@ -30,6 +30,7 @@ impl Pool {
 
     /// With a new proxy and new backends, a seed does not depend on those before it.
     pub async fn reset(&mut self) {
+        self.lab.servers[0].lease().open_until(1, until(LONG));
         self.holders.clear();
         self.size = SEATS;
         self.lab.proxy = Proxy::start(self.config(PATIENCE / 2)).unwrap();
