@@ -1,5 +1,6 @@
 //! What a server's catalog says about a login.
 
+use crate::control::Instance;
 use crate::wire::Reply;
 use regent_proto::scram::Verifier;
 use regent_proxy_core::Tier;
@@ -59,6 +60,12 @@ impl Standing {
             );
         }
         sql
+    }
+
+    /// Whether this server may refuse the login however few connections it has.
+    pub async fn is_locked_out(instance: &Instance, startup: &Startup) -> bool {
+        let reply = instance.query(Standing::query(startup, Tier::Causal, false)).await;
+        reply.and_then(|reply| Standing::read(reply).ok()).is_none_or(|standing| standing.is_doubtful)
     }
 
     pub fn read(reply: Reply) -> Result<Standing, Notice> {

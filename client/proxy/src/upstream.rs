@@ -5,6 +5,7 @@ use crate::group::Group;
 use crate::now;
 use crate::pool::{Endings, Place, Slot};
 use crate::scram::Secret;
+use crate::standing::Standing;
 use crate::wire::{Failure, Reply, Wire};
 use regent_pgwire::login::{Method, Proof, Welcome, log_in};
 use regent_proxy_core::frame::message;
@@ -152,6 +153,12 @@ impl Link {
             };
             match log_in(&mut wire, startup.clone(), proof).await {
                 Err(Failure::Refused(error)) if error.code == "53300" => {
+                    // A limit of zero locks new sessions out, and the present ones keep their connections.
+                    if error.message.starts_with("too many connections for")
+                        && Box::pin(Standing::is_locked_out(&instance, &startup)).await
+                    {
+                        return Err(error.into());
+                    }
                     let Some(idle) = instance.pools.in_the_way(&error, &startup, place.as_ref()) else {
                         return Err(error.into());
                     };

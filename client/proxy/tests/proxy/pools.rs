@@ -174,7 +174,7 @@ async fn a_warm_pool_admits_only_whom_postgresql_would() {
 
     lab.admin(0, "ALTER ROLE raw RESET role; ALTER ROLE raw SET regent_proxy.pooling = off").await;
     let _apart = [lab.raw(STRONG).await, lab.raw(STRONG).await, lab.raw(STRONG).await];
-    until_connections(&lab, 0, 1 + 3).await;
+    until_connections(&lab, 0, 2 + 3).await;
 }
 
 #[tokio::test]
