@@ -110,6 +110,10 @@ fn is_history(name: &str) -> bool {
     name.ends_with(".history")
 }
 
+pub fn remove_stanza(contents: &Path) -> io::Result<()> {
+    ["backup", "archive"].into_iter().try_for_each(|section| fs::remove_dir_all(stanza(contents, section)))
+}
+
 fn stanza(contents: &Path, section: &str) -> PathBuf {
     contents.join(CLUSTER).join(section).join(GROUP)
 }

@@ -51,6 +51,7 @@ impl Run {
             }
             Fault::Split => self.split(episode).await?,
             Fault::DamagedPage => self.damage_page().await?,
+            Fault::File(harm, Part::Info) => self.lose_info(harm, episode.form()).await?,
             Fault::File(harm, part) => self.harm_file(harm, part, episode.form()).await?,
         }
         let delay = if episode.fault.needs_verification() { self.timing.every } else { Duration::ZERO };
@@ -108,6 +109,19 @@ impl Run {
                 self.storage.at_once(|| self.harm_if_idle(harm, part, form))
             })
             .await
+    }
+
+    /// No command gets over that. The status has to name the section of the manual, which is then followed.
+    async fn lose_info(&mut self, harm: Harm, form: Form) -> anyhow::Result<()> {
+        self.harm_file(harm, Part::Info, form).await?;
+        REPORTING
+            .until_true("the status points to the manual", async || {
+                Ok(self.status()?.problems.iter().any(|text| text.contains("backup.md#damaged-backups")))
+            })
+            .await?;
+        tell(&self.status()?);
+        say("the group's directories are removed from the repository");
+        Ok(self.storage.at_once(|| files::remove_stanza(&self.storage.contents()))?)
     }
 
     /// A backup or an expiry that is under way would write the info files again.
