@@ -191,6 +191,19 @@ fn a_rehearsed_backup_rebuilds_a_lost_cluster() {
 
 #[test]
 #[ignore = "slow: deploy/test backups"]
+fn what_has_changed_since_a_backup_spoils_no_backup_and_no_restore() {
+    with_backups(&repository(), async |admin, table| {
+        admin.configure_all([table; 3]).await?;
+        for step in ["follows_later_labels", "misses_no_dropped_database", "replays_prepared_transactions"] {
+            admin.step(HOME, step).await?;
+        }
+        admin.step(HOME, "adds_tablespace").await?;
+        admin.step(HOME, "replaces_backup_without_tablespace").await
+    });
+}
+
+#[test]
+#[ignore = "slow: deploy/test backups"]
 fn a_tablespace_is_fetched_beside_the_live_one() {
     with_backups(&repository(), async |admin, table| {
         admin.step(HOME, "adds_tablespace").await?;

@@ -238,6 +238,43 @@ follows_the_schedule() {
     chmod u+w "$REPOSITORY"/*/backup/*
 }
 
+backrest() { pgbackrest --config="$PGDATA.pgbackrest/pgbackrest.conf" --stanza="$GROUP" "$@"; }
+is_read() { ! listed 'not yet'; }
+
+follows_later_labels() {
+    eventually has_backup F
+    eventually is_read
+    TZ=UTC-13 eventually backrest backup --type=full --no-expire-auto
+    regent backup now "$GROUP" --full
+    eventually is_read
+    eventually backrest expire --set="$(last_backup)"
+    ends 0 'is sound' regent backup now "$GROUP"
+}
+
+misses_no_dropped_database() {
+    local time
+    sql 'CREATE DATABASE shop'
+    sql 'CREATE TABLE last_commit ()'
+    time=$(date -u +%FT%T.%6NZ)
+    sql 'DROP DATABASE shop'
+    ends 6 'these databases are gone: shop.*Give a target before 2' regent restore "$GROUP" --rehearse --target-time "$time"
+}
+
+replays_prepared_transactions() {
+    regent config "$GROUP" set max_prepared_transactions=5 --yes
+    eventually shows '(a restart is needed.*){3}'
+    for region in eu-west us-west us-east; do eventually regent restart "$GROUP-$region" --yes; done
+    eventually on_primary "BEGIN; CREATE TABLE prepared (); PREPARE TRANSACTION 'p'"
+    on_primary "COMMIT PREPARED 'p'"
+    regent restore "$GROUP" --rehearse
+    answers 'SELECT pg_is_in_recovery()' f || eventually regent switchover "$GROUP" --to "$INSTANCE" --yes
+}
+
+replaces_backup_without_tablespace() {
+    eventually regent backup now "$GROUP"
+    listed 'is older than a tablespace.*is sound'
+}
+
 # The standbys share this host, and would write into the same tablespace.
 adds_tablespace() {
     for standby in us-west eu-west; do regent instance stop "$GROUP" "$GROUP-$standby"; done

@@ -125,7 +125,10 @@ fn print(session: &mut Session<'_>, backups: &[Listed]) -> Outcome {
     for backup in backups {
         let tone = match backup.condition {
             Condition::Sound => Tone::Good,
-            Condition::DamagedPages | Condition::DamagedFiles | Condition::BrokenWal(_) => Tone::Bad,
+            Condition::DamagedPages
+            | Condition::DamagedFiles
+            | Condition::BrokenWal(_)
+            | Condition::BeforeTablespace => Tone::Bad,
             Condition::OtherHistory | Condition::OtherDatabase | Condition::Unchecked => Tone::Plain,
         };
         let cells = [

@@ -35,8 +35,8 @@ impl Service {
         };
         let instance = self.node.ask(choose).await.map_err(stopping)?.ok_or_else(|| {
             Status::failed_precondition(format!(
-                "the primary of group {name} has read no backup repository: see `regent status {name}`. Its agent needs \
-                 a [backup] table, and a release after 1.1.0"
+                "the primary of group {name} has read no backup repository: see `regent status {name}`. If it has just \
+                 started or taken over, try again. Otherwise its agent needs a [backup] table, and a release after 1.1.0"
             ))
         })?;
         let topic = Topic::Backups(serde_json::json!(request).to_string());

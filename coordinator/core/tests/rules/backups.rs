@@ -232,3 +232,18 @@ fn the_lost_side_of_a_split_cannot_take_over_while_the_other_writes() {
     assert_eq!(lost.judge(sign, BEAT, None).0, Access::Outranked);
     assert_eq!(lost.judge(sign, BEAT * 4, None).0, Access::Refused);
 }
+
+#[test]
+fn a_backup_from_before_a_tablespace_is_replaced_even_if_that_is_dropped_again() {
+    let mut repository = Repository::sound();
+    let spaces = [("F1", vec![]), ("F2", vec![20]), ("D2", vec![20])];
+    let spaces = spaces.map(|(label, numbers)| (label.to_owned(), numbers.into_iter().collect()));
+    repository.findings.note_tablespaces(spaces.clone().into(), &[20].into());
+    assert_eq!(repository.assess().oldest_sound().unwrap().label, "F2");
+    assert_eq!(repository.next(TWO + 30), None);
+    for present in [vec![20, 21], vec![]] {
+        repository.findings.note_tablespaces(spaces.clone().into(), &present.into_iter().collect());
+        assert_eq!(repository.assess().newest().unwrap().1, Condition::BeforeTablespace);
+        assert_eq!(repository.next(TWO + 30), Some(Step::Replace));
+    }
+}

@@ -46,7 +46,9 @@ impl Catalog {
         let status = &stanza["repo"][0]["status"];
         // The codes up to 3 say that all is well, or that there is no stanza or no backup yet.
         if status["code"].as_u64().is_some_and(|code| code > 3) {
-            let why = status["message"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
+            // The second line has the cause. Further ones may quote a request.
+            let lines = status["message"].as_str().unwrap_or_default().lines();
+            let why = lines.take(2).map(str::trim).collect::<Vec<_>>().join(" ");
             return Err(format!("pgBackRest cannot read repo{repository}: {why}{}", super::SEE_DAMAGE));
         }
         Catalog::read(stanza, repository).ok_or_else(|| {

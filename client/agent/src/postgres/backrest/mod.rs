@@ -24,6 +24,10 @@ const PROGRAM: &str = "pgbackrest";
 const PATIENCE: Duration = Duration::from_secs(150);
 const LISTING_PATIENCE: Duration = Duration::from_secs(1_800);
 const SEE_DAMAGE: &str = ". If its info files are lost or damaged, see docs/backup.md#damaged-backups";
+/// A label is the local time, and must follow all earlier ones. That of a host farther east may be later, and so is that
+/// of a full backup that was expired by hand.
+const EARLY_LABEL: &str = "is not later than latest";
+const EASTERNMOST: &str = "UTC-14";
 const MOST_WARNINGS: usize = 20;
 /// The first release of pgBackRest for each of the later versions of PostgreSQL.
 const FIRST_RELEASES: [(u32, [u32; 3]); 3] = [(16, [2, 46, 0]), (17, [2, 53, 1]), (18, [2, 55, 0])];
@@ -76,9 +80,26 @@ impl Server {
         number: u32,
         kind: Kind,
     ) -> Result<(), PostgresError> {
-        let kind = if kind == Kind::Full { "--type=full" } else { "--type=diff" };
-        let tool = self.in_repository(repository, number, "backup").args([kind, "--no-expire-auto"]);
-        let said = Box::pin(tool.run()).await.map_err(explained)?;
+        let mut attempts = vec![(kind, None), (kind, Some(EASTERNMOST))];
+        if kind != Kind::Full {
+            attempts.extend([(Kind::Full, None), (Kind::Full, Some(EASTERNMOST))]);
+        }
+        // It keeps a session open while it copies.
+        let idle = if self.version() >= 14 { " -c idle_session_timeout=0" } else { "" };
+        let said = loop {
+            let (kind, zone) = attempts.remove(0);
+            let kind = if kind == Kind::Full { "--type=full" } else { "--type=diff" };
+            let mut tool = self.in_repository(repository, number, "backup").args([kind, "--no-expire-auto"]);
+            tool = tool.env("PGOPTIONS", &format!("-c statement_timeout=0{idle}"));
+            if let Some(zone) = zone {
+                tool = tool.env("TZ", zone);
+            }
+            match Box::pin(tool.run()).await {
+                Err(PostgresError::Tool { output, .. })
+                    if output.contains(EARLY_LABEL) && !attempts.is_empty() => {}
+                result => break result.map_err(explained)?,
+            }
+        };
         for warning in warnings(&said.stderr).take(MOST_WARNINGS) {
             tracing::warn!("pgBackRest warns: {warning}");
         }
@@ -110,7 +131,7 @@ impl Server {
     }
 
     /// The number and the location of each tablespace. Older releases tell them only as text.
-    pub(super) async fn tablespaces_of(
+    pub(crate) async fn tablespaces_of(
         &self,
         repository: &Repository,
         entry: &Entry,

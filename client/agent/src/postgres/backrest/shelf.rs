@@ -1,6 +1,6 @@
 //! Reads what a repository has, and writes the mark of its writer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use regent_core::ids::Lsn;
@@ -29,6 +29,7 @@ const POSITION: &str = "select pg_walfile_name(pg_current_wal_flush_lsn()), pg_c
   pg_size_bytes(current_setting('wal_segment_size')),
   (select substr(name, 1, 24) from pg_ls_dir('pg_wal/archive_status', true, false) name
     where name ~ '^[0-9A-F]{24}[.]ready$' order by substr(name, 9) collate \"C\" limit 1)";
+const TABLESPACES: &str = "select oid from pg_tablespace where starts_with(pg_tablespace_location(oid), '/')";
 const LOGINS: &str = "select rolname::text, rolpassword from pg_authid
 where rolname in ('regent_proxy', 'regent_purge') and rolpassword is not null";
 
@@ -201,6 +202,11 @@ impl Server {
             segment,
             first_timeline,
         })
+    }
+
+    pub(crate) async fn tablespace_numbers(&self) -> Result<BTreeSet<u32>, PostgresError> {
+        let rows = self.query(|session| async move { session.rows(TABLESPACES, &[]).await }).await?;
+        Ok(rows.iter().map(|row| row.column(0)).collect())
     }
 
     pub(crate) async fn logins(&self) -> Result<BTreeMap<String, String>, PostgresError> {

@@ -30,6 +30,11 @@ use crate::postgres::{
 const TARGET_FILE: &str = "regent.target";
 const TARGET_TIME: &str = "recovery_target_time";
 pub(super) const TARGET_TIMELINE: &str = "recovery_target_timeline";
+const MOST_PREPARED: &str = "max_prepared_transactions";
+/// Logs the databases whose drop has begun, but is not committed.
+const FIND_DROPPED: &str = "DO $$ DECLARE names text := (SELECT pg_catalog.string_agg(datname, ', ') FROM pg_catalog.pg_database \
+    WHERE datconnlimit = -2 OR dattablespace = 1663 AND (pg_catalog.pg_stat_file('base/' || oid, true)).isdir IS NULL); \
+    BEGIN IF names IS NOT NULL THEN RAISE LOG 'regent lacks %: %', 'databases', names; END IF; END $$\n";
 /// Without an archive, recovery ends with the WAL in the backup.
 const NO_ARCHIVE: &str = "false";
 
@@ -195,7 +200,19 @@ impl Server {
             let goal = backup.goal(target_time, &command, live.as_ref())?;
             let mut journal = Journal { command, goal, ticket, live, last_commit: None, shortfall: None };
             journal.write(dir, owner).await?;
-            journal.last_commit = Box::pin(backup.replay(&journal, target_time, group, statements)).await?;
+            let log =
+                Box::pin(backup.replay(&journal, target_time, group, statements + FIND_DROPPED)).await?;
+            journal.last_commit = logged(&log, "last completed transaction was at log time ");
+            if let (Goal::Time { .. }, Some(names)) =
+                (&journal.goal, logged(&log, "regent lacks databases: "))
+            {
+                let last = journal.last_commit.as_deref().unwrap_or("the last commit before this target");
+                let why = format!(
+                    "these databases are gone: {names}. DROP DATABASE removes the files before its commit, and a \
+                     recovery stops only at a commit. Give a target before {last}"
+                );
+                journal.shortfall = Some((Difference::MissedTarget, why));
+            }
             journal.write(dir, owner).await?;
             Some(journal)
         } else if target_time.is_some()
@@ -273,9 +290,14 @@ impl Backup<'_> {
     pub fn parameters(&self) -> Parameters {
         let mut parameters = self.server.isolated(self.dir, "");
         parameters.push(("config_file", self.main_file().display().to_string()));
-        parameters.extend(
-            CAPACITY_PARAMETERS.into_iter().zip(self.cluster.capacity.0.map(|value| value.to_string())),
-        );
+        parameters.extend(CAPACITY_PARAMETERS.into_iter().zip(self.cluster.capacity.0).map(
+            |(name, value)| {
+                (
+                    name,
+                    if name == MOST_PREPARED { value.max(self.most_prepared()) } else { value }.to_string(),
+                )
+            },
+        ));
         parameters
             .extend(["hot_standby", "default_transaction_read_only"].map(|name| (name, "off".to_owned())));
         parameters
@@ -328,14 +350,14 @@ impl Backup<'_> {
         Ok(Goal::End { is_own_timeline: self.is_own_timeline()? })
     }
 
-    /// Returns the time of the last commit that was replayed.
+    /// Returns PostgreSQL's log.
     async fn replay(
         &self,
         journal: &Journal,
         target_time: Option<&str>,
         group: &LiveGroup,
         statements: String,
-    ) -> Result<Option<String>, PostgresError> {
+    ) -> Result<String, PostgresError> {
         let mut parameters = self.parameters();
         if !self.is_own_timeline()? {
             let timeline = self
@@ -346,7 +368,7 @@ impl Backup<'_> {
                 .push((TARGET_TIMELINE, timeline.map_or("current".to_owned(), |number| number.to_string())));
         }
         // PostgreSQL reads a prepared transaction from the WAL once more.
-        let may_prune = parameters.contains(&("max_prepared_transactions", "0".to_owned()));
+        let may_prune = parameters.contains(&(MOST_PREPARED, "0".to_owned()));
         let dir = self.dir.to_owned();
         let owner = self.server.settings.run_as;
         let command = journal.command.clone();
@@ -366,12 +388,23 @@ impl Backup<'_> {
         parameters.extend(target_time.map(|time| (TARGET_TIME, time.to_owned())));
         let dir = self.dir.to_owned();
         let running = self.server.run_single_user(self.dir, parameters, statements);
-        let log =
-            room::guard(move || room::places(&dir), &AtomicU64::new(0), Box::pin(running)).await?.stderr;
-        let line =
-            log.lines().rev().find_map(|line| line.split_once("last completed transaction was at log time "));
-        Ok(line.map(|(_, time)| time.trim().to_owned()))
+        Ok(room::guard(move || room::places(&dir), &AtomicU64::new(0), Box::pin(running)).await?.stderr)
     }
+
+    /// The limit may have been raised since the backup, and the recovery needs a place for each such transaction.
+    fn most_prepared(&self) -> u32 {
+        let settings = &self.server.settings;
+        let filed =
+            settings.filed(self.server.data_dir()).ok().and_then(|mut filed| filed.remove(MOST_PREPARED));
+        let saved =
+            Provenance::read(self.dir).settings.and_then(|mut saved| saved.parameters.remove(MOST_PREPARED));
+        filed.into_iter().chain(saved).filter_map(|value| value.parse().ok()).max().unwrap_or(0)
+    }
+}
+
+/// What follows these words in the last line that has them.
+fn logged(log: &str, words: &str) -> Option<String> {
+    log.lines().rev().find_map(|line| Some(line.split_once(words)?.1.trim().to_owned()))
 }
 
 fn version_of(dir: &Path) -> Result<u32, PostgresError> {

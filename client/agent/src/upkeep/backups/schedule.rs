@@ -154,6 +154,7 @@ impl Work<'_> {
         let begun = Instant::now();
         // First, so that all WAL which it calls archived is in the listings.
         let source = self.server.source(self.situation.system_id.unwrap_or_default()).await?;
+        let tablespaces = self.server.tablespace_numbers().await?;
         let mut assessments = BTreeMap::new();
         for shelf in self.server.read_shelves(repository).await? {
             if shelf.catalog.system_id() == Some(source.system_id) {
@@ -162,8 +163,16 @@ impl Work<'_> {
                 self.mark_wanted.notify_one(); // that makes the stanza
             }
             let contents = Box::pin(self.server.contents(repository, &shelf, source.system_id)).await?;
+            let mut spaces = self.findings(shelf.number).tablespaces;
+            for entry in shelf.catalog.entries.iter().filter(|_| !tablespaces.is_empty()) {
+                if !spaces.contains_key(&entry.label) {
+                    let found = Box::pin(self.server.tablespaces_of(repository, entry)).await?;
+                    spaces.insert(entry.label.clone(), found.into_iter().map(|(oid, _)| oid).collect());
+                }
+            }
             let assessment = self.with_record(|record| {
                 let findings = record.findings.entry(shelf.number).or_default();
+                findings.note_tablespaces(spaces, &tablespaces);
                 findings.note(&shelf.catalog.entries, &contents, &source);
                 Assessment::new(&shelf.catalog.entries, &contents, findings, &source)
             });
@@ -272,6 +281,8 @@ impl Work<'_> {
             && Box::pin(self.is_still_writer(number)).await?
         {
             self.server.expire(repository, number).await?;
+            Box::pin(self.inspect(schedule)).await?;
+            self.mark_wanted.notify_one();
         }
         Ok(())
     }

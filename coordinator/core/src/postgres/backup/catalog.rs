@@ -56,6 +56,7 @@ pub struct Contents {
 
 /// What only a look at an earlier time, or into the files, has shown.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Findings {
     /// When the last verification began.
     pub verified: u64,
@@ -69,6 +70,10 @@ pub struct Findings {
     pub failure: Option<(String, u64)>,
     /// The highest timeline in the archive, if that is above the writer's own; otherwise 0.
     pub foreign_timeline: u32,
+    /// Those of each backup. They are read only while the database has any.
+    pub tablespaces: BTreeMap<String, BTreeSet<u32>>,
+    /// The backups that are older than a tablespace, even if that is dropped by now.
+    pub before_tablespace: BTreeSet<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -80,6 +85,8 @@ pub enum Condition {
     DamagedFiles,
     /// With the last file that is missing or damaged.
     BrokenWal(String),
+    /// Its recovery would make a tablespace in the directory of the live one.
+    BeforeTablespace,
     /// Of a timeline that the database does not continue.
     OtherHistory,
     OtherDatabase,
@@ -155,6 +162,8 @@ impl Findings {
         let labels: BTreeSet<&String> = entries.iter().map(|entry| &entry.label).collect();
         self.sizes.retain(|label, _| labels.contains(label));
         self.read.retain(|label| labels.contains(label));
+        self.tablespaces.retain(|label, _| labels.contains(label));
+        self.before_tablespace.retain(|label| labels.contains(label));
         for label in labels {
             let size = contents.sizes.get(label).copied().unwrap_or(0);
             if *self.sizes.entry(label.clone()).or_insert(size) != size || size == 0 {
@@ -164,6 +173,12 @@ impl Findings {
         self.has_had_backup |= entries.iter().any(|entry| entry.system_id == source.system_id);
         let newest = contents.newest_timeline();
         self.foreign_timeline = if newest > source.wal.timeline() { newest } else { 0 };
+    }
+
+    pub fn note_tablespaces(&mut self, of_backups: BTreeMap<String, BTreeSet<u32>>, present: &BTreeSet<u32>) {
+        let older = of_backups.iter().filter(|(_, own)| !present.is_subset(own));
+        self.before_tablespace.extend(older.map(|(label, _)| label.clone()));
+        self.tablespaces = of_backups;
     }
 
     /// Replaces all that was known of the contents. A backup that is not among the `intact` ones is damaged.
@@ -201,6 +216,7 @@ impl Assessment {
                     Condition::BrokenWal(file.clone())
                 }
                 _ if entry.has_damaged_pages => Condition::DamagedPages,
+                _ if findings.before_tablespace.contains(&entry.label) => Condition::BeforeTablespace,
                 _ => Condition::Sound,
             };
             (entry.clone(), condition)
@@ -330,6 +346,7 @@ impl Condition {
             Condition::DamagedPages => "damaged_pages",
             Condition::DamagedFiles => "damaged_files",
             Condition::BrokenWal(_) => "broken_wal",
+            Condition::BeforeTablespace => "before_tablespace",
             Condition::OtherHistory => "other_history",
             Condition::OtherDatabase => "other_database",
             Condition::Unchecked => "unchecked",
@@ -342,6 +359,7 @@ impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Condition::Sound => f.write_str("is sound"),
+            Condition::BeforeTablespace => f.write_str("is older than a tablespace"),
             Condition::DamagedPages => f.write_str("has pages with wrong checksums"),
             Condition::DamagedFiles => f.write_str("has damaged or missing files"),
             Condition::BrokenWal(file) => write!(f, "needs the WAL file {file}, which is missing or damaged"),

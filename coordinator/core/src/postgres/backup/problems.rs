@@ -45,10 +45,12 @@ pub fn find(group: &str, assessments: &BTreeMap<u32, Assessment>, record: &Recor
                     .push(format!("{place} has no backup of this database: a new one is taken"));
             }
             (Some((entry, condition)), sound) if *condition != Condition::Sound => {
-                let remedy = if *condition == Condition::DamagedPages {
-                    "The data on the primary is damaged: see docs/backup.md#damaged-backups"
-                } else {
-                    "A new one is taken; check the storage"
+                let remedy = match condition {
+                    Condition::DamagedPages => {
+                        "The data on the primary is damaged: see docs/backup.md#damaged-backups"
+                    }
+                    Condition::BeforeTablespace => "A new one is taken",
+                    _ => "A new one is taken; check the storage",
                 };
                 let text = format!("backup {} in {place} {condition}. {remedy}", entry.label);
                 match sound {
