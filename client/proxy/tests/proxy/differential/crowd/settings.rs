@@ -10,10 +10,12 @@ const CATALOG: &str = "
     SELECT name, context, vartype, coalesce(boot_val, ''), min_val::float8, max_val::float8, enumvals
     FROM pg_settings WHERE name NOT LIKE 'regent%' ORDER BY name";
 
-/// A standby has its own `transaction_read_only`, and a custom setting may be empty in place of undefined.
+/// A standby has its own `transaction_read_only`, and a custom setting may be empty in place of undefined. A reload
+/// adds the schema to a text search configuration only if it finds the backend in a transaction.
 pub const SHOW_ALL: &str = "
     SELECT name, left(setting, 40), md5(setting) FROM (
-        SELECT name, setting FROM pg_settings WHERE context IN ('user', 'superuser') AND setting <> boot_val
+        SELECT name, bare AS setting FROM pg_settings, replace(setting, 'pg_catalog.', '') bare
+        WHERE context IN ('user', 'superuser') AND bare <> replace(boot_val, 'pg_catalog.', '')
             AND name NOT LIKE 'regent%' AND name <> 'transaction_read_only'
         UNION ALL SELECT name, nullif(current_setting(name, true), '')
             FROM unnest(ARRAY['role', 'session_authorization', 'app.tenant', 'app.claims']) name
