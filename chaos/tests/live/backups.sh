@@ -272,7 +272,7 @@ replays_prepared_transactions() {
 
 replaces_backup_without_tablespace() {
     eventually regent backup now "$GROUP"
-    listed 'is older than a tablespace.*is sound'
+    eventually listed 'is older than a tablespace.*is sound'
 }
 
 # The standbys share this host, and would write into the same tablespace.
