@@ -23,8 +23,8 @@ use std::path::Path;
 
 use super::archive::{Archive, ArchiveSeen, Histories, LOOK};
 use super::error::PostgresError;
-use super::lineage::{Lineage, parse, segment};
-use super::lsn::Lsn;
+use super::lineage::{Lineage, contains, parse, segment};
+use super::lsn::{Lsn, timeline_of_segment};
 use super::settings::RunAs;
 use super::timelines::{history_name, path_of, place, timeline_of_history};
 use super::{Server, files, process};
@@ -189,13 +189,14 @@ impl Server {
         };
         let has = self.runs(&archive.fetch, &name, LOOK).await?;
         let (data_dir, own) = (self.data_dir().to_owned(), archive.timeline);
+        let is_left = is_left_behind(&name, &parse(own, &self.local_history(own).await?), archive.segment);
         let freed = files::off_thread(move || {
             let pg_wal = data_dir.join("pg_wal");
             let is_older = timeline_of_history(&name).is_some_and(|timeline| timeline < own);
             let is_same = || files::same(&data_dir.join(LOOK), &pg_wal.join(&name)).unwrap_or(false);
             // Both sides of a forced failover can leave a timeline in the same segment. No restore reads these files.
             let is_partial = name.ends_with(super::partial::SUFFIX);
-            let frees = has && (is_older || is_partial || is_same());
+            let frees = has && (is_older || is_partial || is_left || is_same());
             if frees {
                 tracing::info!("the archive has {name} already, so PostgreSQL does not archive it again");
                 finish(&pg_wal, &name)?;
@@ -258,6 +259,15 @@ fn before_promotion(pg_wal: &Path, lineage: &Lineage, size: u64) -> Vec<String> 
     names.take_while(|name| pg_wal.join(name).exists()).collect()
 }
 
+/// Whether this is a WAL file whose timeline the lineage had left before the file's end. A restore takes that part from
+/// a later timeline. Servers have different versions of it, and a checkpoint marks the one that a former primary has kept.
+fn is_left_behind(name: &str, lineage: &Lineage, size: u64) -> bool {
+    let Some(timeline) = timeline_of_segment(name) else { return false };
+    let [high, low] =
+        [8..16, 16..24].map(|digits| u64::from_str_radix(&name[digits], 16).unwrap_or_default());
+    !contains(lineage, timeline, Lsn((high << 32) + (low + 1) * size))
+}
+
 fn mark(pg_wal: &Path, name: &str, owner: Option<RunAs>) -> Result<(), PostgresError> {
     let status = pg_wal.join("archive_status");
     files::open_owned(&status.join(format!("{name}.ready")), owner)?;
@@ -286,6 +296,26 @@ mod tests {
     use std::fs::File;
 
     use super::*;
+
+    #[test]
+    fn only_files_that_no_restore_reads_are_left_behind() {
+        let size = 16 << 20;
+        let lineage = vec![(1, Lsn(0)), (3, Lsn(0x29 * size + 100)), (5, Lsn(0x102 * size))];
+        for (name, expected) in [
+            ("000000010000000000000028", false),
+            ("000000010000000000000029", true),
+            ("00000001000000000000002A", true),
+            ("000000020000000000000029", true),
+            ("000000030000000000000029", false),
+            ("000000030000000100000001", false),
+            ("000000030000000100000002", true),
+            ("000000050000000700000000", false),
+            ("00000002.history", false),
+            ("000000010000000000000029.00000028.backup", false),
+        ] {
+            assert_eq!(is_left_behind(name, &lineage, size), expected, "{name}");
+        }
+    }
 
     #[test]
     fn a_restore_needs_the_newest_timeline_of_each_file() {
