@@ -273,6 +273,8 @@ record_delete(Shadow *shadow, TriggerData *event, TupleTableSlot *successor)
 
 	if (!index)
 		return "unusual index on the key";
+	if (is_huge(layout, event->tg_trigslot))
+		return "huge row";
 	if (find_by_key(event->tg_relation, index, shadow->key, successor))
 		return NESTED_WRITE;
 	reason = continue_shadow(shadow, event->tg_trigslot);

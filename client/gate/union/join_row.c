@@ -251,13 +251,14 @@ join_recorded(RowJoin *join, int index)
 	}
 }
 
+/* Compares the present row with another one, in the columns from `first` to before `end`. */
 static bool
-values_differ(RowJoin *join)
+columns_differ(RowJoin *join, Row row, int first, int end)
 {
-	for (int index = join->layout->key_count; index < join->layout->column_count; index++)
+	for (int index = first; index < end; index++)
 	{
 		Form_pg_attribute attribute = TupleDescAttr(join->target->table->rd_att, join->layout->columns[index].index);
-		NullableDatum merged = join->merged[index];
+		NullableDatum merged = row[index];
 		NullableDatum present = join->present[index];
 
 		if (merged.isnull != present.isnull || (!merged.isnull && merged.value != present.value &&
@@ -265,6 +266,12 @@ values_differ(RowJoin *join)
 			return true;
 	}
 	return false;
+}
+
+static bool
+values_differ(RowJoin *join)
+{
+	return columns_differ(join, join->merged, join->layout->key_count, join->layout->column_count);
 }
 
 static bool
@@ -391,6 +398,8 @@ join_present_row(RowJoin *join)
 	Jsonb	   *counted = join->counted;
 	bool	   *is_judged = palloc0(layout->stamp_count);
 
+	if (columns_differ(join, join->incoming, 0, layout->key_count))
+		return "key in two spellings";
 	*joined = blank_history(layout);
 	memcpy(joined->stamps, ours->stamps, layout->stamp_count * sizeof(int64));
 	memcpy(joined->records, ours->records, layout->record_count * sizeof(Jsonb *));
@@ -400,6 +409,8 @@ join_present_row(RowJoin *join)
 	joined->overwrites = join_overwrites(ours->overwrites, join->theirs.overwrites);
 	if (layout->deletes_win && joined->deleted && !is_same_json(joined->vector, joined->deleted))
 		return "concurrent delete";
+	if (layout->has_policy && JB_ROOT_COUNT(joined->vector) == JB_ROOT_COUNT(ours->vector) + JB_ROOT_COUNT(join->theirs.vector))
+		return "key inserted in two regions";
 	join->is_concurrent = !is_same_json(joined->vector, join->theirs.vector) && !is_same_json(joined->vector, ours->vector);
 	join->merged = palloc(layout->column_count * sizeof(NullableDatum));
 	memcpy(join->merged, join->present, layout->column_count * sizeof(NullableDatum));

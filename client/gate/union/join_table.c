@@ -17,10 +17,12 @@
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
 #include "joining.h"
+#include "union.h"
 
 /* regent.make_key_checks writes this before a JSON array of column names. */
 #define WATCHES "\n    -- watches "
@@ -33,6 +35,7 @@ typedef struct Leaf
 	KeyIndex   *key;
 	TupleTableSlot *found;
 	TupleTableSlot *written;
+	bool		has_expressions;
 	bool		always_fires;
 	List	   *watched;		/* otherwise, the columns whose change needs the triggers */
 } Leaf;
@@ -124,6 +127,17 @@ prepare_triggers(Leaf *leaf)
 	}
 }
 
+static bool
+has_expressions(ResultRelInfo *result)
+{
+	TupleConstr *constraints = result->ri_RelationDesc->rd_att->constr;
+
+	for (int place = 0; place < result->ri_NumIndices; place++)
+		if (result->ri_IndexRelationInfo[place]->ii_Expressions != NIL || result->ri_IndexRelationInfo[place]->ii_Predicate != NIL)
+			return true;
+	return constraints && (constraints->num_check > 0 || constraints->has_generated_stored);
+}
+
 static Leaf *
 open_leaf(Target *target, ResultRelInfo *result)
 {
@@ -136,6 +150,7 @@ open_leaf(Target *target, ResultRelInfo *result)
 	if (!leaf->key || layout->column_count != target->layout->column_count || has_replica_actions(relation))
 		elog(ERROR, "table %s can only be written by statements", RelationGetRelationName(relation));
 	leaf->result = result;
+	leaf->has_expressions = has_expressions(result);
 	prepare_triggers(leaf);
 	leaf->layout = layout;
 	leaf->found = table_slot_create(relation, &target->executor->es_tupleTable);
@@ -292,6 +307,7 @@ change_row(Target *target, Row row)
 	Leaf	   *leaf = target->writing->leaf;
 	TriggerDesc *triggers = leaf->result->ri_TrigDesc;
 	bool		is_update = row && target->writing->has_row;
+	int			level = row && leaf->has_expressions ? use_database_settings() : 0;
 
 	ExecStoreAllNullTuple(leaf->written);
 	for (int column = 0; row && column < leaf->layout->column_count; column++)
@@ -308,4 +324,6 @@ change_row(Target *target, Row row)
 		ExecSimpleRelationInsert(leaf->result, target->executor, leaf->written);
 	else
 		ExecSimpleRelationDelete(leaf->result, target->executor, NULL, leaf->found);
+	if (level > 0)
+		AtEOXact_GUC(true, level);
 }

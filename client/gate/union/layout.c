@@ -31,7 +31,7 @@
 #include "union.h"
 
 /* The revision of the schema whose SQL the gate equals.  The agent can upgrade that under a running gate. */
-#define KNOWN_REVISION 6
+#define KNOWN_REVISION 7
 
 /* How often a layout is read again because the catalog has changed meanwhile. */
 #define READ_ATTEMPTS 5

@@ -13,11 +13,25 @@
 
 #define MARKER_KEY "unchanged"
 
+/* The text of a bytea can have four times its size. */
+#define HUGE_ROW (JENTRY_OFFLENMASK / 4)
+
 static bool
 is_large(Column *column, TupleTableSlot *row)
 {
 	return !row->tts_isnull[column->index] && TupleDescAttr(row->tts_tupleDescriptor, column->index)->attlen == -1 &&
 		toast_raw_datum_size(row->tts_values[column->index]) > VARHDRSZ + LARGE_VALUE;
+}
+
+bool
+is_huge(Layout *layout, TupleTableSlot *row)
+{
+	Size		size = 0;
+
+	for (Column *column = layout->columns; column < layout->columns + layout->column_count; column++)
+		if (is_large(column, row))
+			size += toast_raw_datum_size(row->tts_values[column->index]);
+	return size > HUGE_ROW;
 }
 
 static bool
@@ -43,6 +57,10 @@ omitted_columns(Layout *layout, TupleTableSlot *row, const bool *is_changed)
 {
 	bool	   *is_omitted = palloc0(layout->column_count);
 
+	/* As in the SQL, a row must not grow beyond what a whole state can hold. */
+	for (int index = 0; index < layout->column_count; index++)
+		if (is_changed[index] && is_large(&layout->columns[index], row) && is_huge(layout, row))
+			return NULL;
 	for (int index = 0; layout->deletes_win && index < layout->column_count; index++)
 		is_omitted[index] = !is_changed[index] && is_large(&layout->columns[index], row) && has_own_stamp(layout, &layout->columns[index]);
 	return memchr(is_omitted, true, layout->column_count) && has_third_format() ? is_omitted : NULL;

@@ -26,6 +26,9 @@ extern int	marked_place(JsonbValue *value);
 /* regent.supersede. */
 extern Jsonb *with_earlier_values(Jsonb *earlier, Jsonb *later);
 
+/* Whether the text of a row may be too large for a state. */
+extern bool is_huge(Layout *layout, TupleTableSlot *row);
+
 #pragma GCC visibility pop
 
 #endif

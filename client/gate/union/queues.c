@@ -27,8 +27,9 @@
 
 #if PG_VERSION_NUM >= 150000
 
-/* The revision of the schema whose SQL these files equal.  The agent can upgrade that under a running gate. */
-#define BATCHES_REVISION 6
+/* The revisions of the schema whose SQL these files equal.  The agent can upgrade that under a running gate. */
+#define FIRST_REVISION 6
+#define LAST_REVISION 7
 #define MOST_ARGUMENTS 3
 
 /* An upgrade and a copy both replace functions, so these hold until a function changes. */
@@ -51,11 +52,11 @@ has_known_revision(void)
 	HeapTuple	row = systable_getnext(scan);
 	int			column = SPI_fnumber(table->rd_att, "revision");
 	bool		is_null;
-	bool		is_known = row && column > 0 && DatumGetInt32(heap_getattr(row, column, table->rd_att, &is_null)) == BATCHES_REVISION;
+	int			revision = row && column > 0 ? DatumGetInt32(heap_getattr(row, column, table->rd_att, &is_null)) : 0;
 
 	systable_endscan(scan);
 	table_close(table, AccessShareLock);
-	return is_known;
+	return revision >= FIRST_REVISION && revision <= LAST_REVISION;
 }
 
 bool

@@ -311,21 +311,18 @@ needs_hook(Oid function)
 static void
 wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 {
-	PGFunction	wrapper;
+	PGFunction	wrapper = event == FHET_START ? wrapper_of(function->fn_oid) : NULL;
 
+	/* The address in `function` is no source for it: all hooks may change that. */
+	if (wrapper && !plpgsql_handler)
+		plpgsql_handler = (PGFunction) load_external_function("$libdir/plpgsql", "plpgsql_call_handler", true, NULL);
 	/* First, so that the wrappers of other hooks go around it. */
-	if (event == FHET_START && is_untrusted(function->fn_oid))
+	if (wrapper)
+		function->fn_addr = wrapper;
+	else if (event == FHET_START && is_untrusted(function->fn_oid))
 		function->fn_addr = call_untrusted;
 	if (prev_hook)
 		prev_hook(event, function, argument);
-	if (event != FHET_START || (plpgsql_handler && function->fn_addr != plpgsql_handler))
-		return;
-	wrapper = wrapper_of(function->fn_oid);
-	if (wrapper)
-	{
-		plpgsql_handler = function->fn_addr;
-		function->fn_addr = wrapper;
-	}
 }
 
 void
@@ -337,6 +334,7 @@ union_hooks(void)
 	guard_hooks();
 	copies_hook();
 	plans_hook();
+	expressions_hook();
 	bells_hook();
 	CacheRegisterSyscacheCallback(PROCOID, forget_wrappers, 0);
 	prev_needs_hook = needs_fmgr_hook;

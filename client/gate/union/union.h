@@ -14,6 +14,7 @@
  *	fallbacks.c	counts what C handles, and what it leaves to SQL
  *	batches.h	lists the files that seal, store and apply batches
  *	join.c	joins the usual arriving states without PL/pgSQL; joining.h lists its files
+ *	expressions.c	runs checks, generated columns and indexes under the database's settings
  *	plans.c	keeps lookups on the index of their key
  *	numbers.c	keeps sequences on the numbers of this region
  *
@@ -60,8 +61,9 @@ extern void bells_hook(void);
 /* For COMMIT PREPARED, which has no transaction event. */
 extern void wake_sealer(void);
 
-/* Until AtEOXact_GUC() with the returned level. */
+/* Both hold until AtEOXact_GUC() with the returned level. */
 extern int	use_safe_path(void);
+extern int	use_database_settings(void);
 
 extern bool is_union_schema(Oid schema);
 extern Oid	relation_owner(Oid relation);
@@ -85,6 +87,7 @@ typedef enum Guard
 extern void guard_hooks(void);
 extern void copies_hook(void);
 extern void plans_hook(void);
+extern void expressions_hook(void);
 extern Datum call_with_guard(Guard guard, PGFunction function, FunctionCallInfo fcinfo);
 
 /* Whether a caller has chosen a guard, even GUARD_OFF, for the present role. */

@@ -47,6 +47,9 @@ begin
         peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)
     where region = peer.region;
     if not found then insert into regent.heard values (peer.*); end if;
+    if beat ? 'settings' and not exists (select from regent.region_settings where (region, settings) = (peer.region, beat -> 'settings')) then
+        insert into regent.region_settings values (peer.region, beat -> 'settings') on conflict (region) do update set settings = excluded.settings;
+    end if;
     if beat -> 'audit' <> 'null' then
         insert into regent.audit_inbox (writer, message) values (sender, beat -> 'audit' || jsonb_build_object('beat', peer.number));
     end if;
@@ -145,6 +148,7 @@ begin
     beat := jsonb_build_object('number', own.number, 'writer', own.writer, 'written_at', own.written_at,
         'reads', regent.announced_format(), 'regions', regions, 'joined', regent.joined(), 'closed', regent.closed_regions(),
         'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit));
+    if own.number % 10 = 1 then beat := beat || jsonb_build_object('settings', regent.expression_settings()); end if;
     if is_brief then
         beat := beat - array(select key from jsonb_each(regent.usual_beat()) where value = beat -> key) || jsonb_build_object('accepts', accepts);
     end if;

@@ -17,6 +17,12 @@ begin
         select format('column %I has the type oid, and large objects are not replicated: use bytea, or bigint for plain numbers', column_name)
         from parts where type = 'oid'::regtype
         union all
+        select format('column %I has the type %s, whose text loses %s, so other regions would get another value: use %s', column_name, typname, loss, other)
+        from parts join pg_type t on t.oid = type and typtype = 'b' join (values
+            ('tsquery', 'parentheses', 'text, and cast it in queries'), ('query_int', 'parentheses', 'text, and cast it in queries'), ('seg', 'digits', 'a range'),
+            ('box2d', 'digits', 'geometry'), ('box3d', 'digits', 'geometry'), ('spheroid', 'digits', 'text, and cast it in queries')
+        ) as inexact (name, loss, other) on name = typname
+        union all
         select format('foreign key %I of partition %s refers to %s: %s', conname, conrelid::regclass, confrelid::regclass,
             case when cardinality(conkey) > 1 then 'declare it on the partitioned table' else 'share that table first' end)
         from pg_constraint
@@ -46,6 +52,12 @@ end $$;
 
 create or replace function regent.hazards(relation regclass) returns text[] language sql stable as $$
     select regent.hazards_among(relation, regent.checked_tables())
+$$;
+
+-- Rows are hashed and reported in UTF-8.
+create or replace function regent.encoding_hazard() returns text language sql stable as $$
+    select 'the database has the encoding SQL_ASCII, and a text that is no UTF-8 can stop replication: '
+        'restore a dump of it into a database with a real encoding' where getdatabaseencoding() = 'SQL_ASCII'
 $$;
 
 -- `share` only warns of these: the catalog does not tell whether they matter.

@@ -37,6 +37,31 @@ begin
     ) as steps (name, since, span) where span > '2 s';
 end $$;
 
+-- When the last beat of a region arrived. Beats may come through a third region, so only acknowledgements show that the link
+-- itself works.
+create or replace function regent.silences() returns table (region smallint, heard_at timestamptz) language sql stable as $$
+    select region, case when h.arrived_at is not null then least(h.arrived_at, n.arrived_at) end
+    from regent.sent left join regent.heard h using (region) left join regent.neighbor n using (region)
+$$;
+
+-- The links that work although their beats are overdue, as behind a large transaction. A worker that keeps failing is young.
+create or replace function regent.busy_links() returns table (region smallint, heard_at timestamptz, received_at timestamptz)
+language plpgsql stable as $$
+begin
+    for region, heard_at in select * from regent.silences() s where s.heard_at < clock_timestamp() - interval '5 s' loop
+        select last_msg_receipt_time into received_at from pg_stat_subscription join pg_stat_activity using (pid)
+        where subname = 'regent_from_' || region and backend_start < clock_timestamp() - interval '5 s';
+        if received_at > clock_timestamp() - interval '5 s' then return next; end if;
+    end loop;
+end $$;
+
+create or replace function regent.busy_link_problems() returns setof text language sql stable as $$
+    select format('the link from region %s works, but its latest writes have not been applied for %s s. A large transaction is '
+        'probably being sent or applied. If none is, see the other problems of both regions',
+        region, round(date_part('epoch', clock_timestamp() - heard_at)))
+    from regent.busy_links() where heard_at < clock_timestamp() - interval '10 s'
+$$;
+
 create or replace function regent.is_applying_late() returns boolean language plpgsql stable as $$
 begin
     return exists (select from regent.delays(regent.progress()) where step = 'apply');

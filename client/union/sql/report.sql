@@ -116,17 +116,14 @@ begin
         'links', array(
             select jsonb_build_object(
                 'region', region,
-                'silent_ms', regent.millis(greatest(clock_timestamp(), heard_at) - heard_at),
-                'lag_ms', coalesce(regent.millis(lag), 0),
+                'silent_ms', regent.millis(greatest(clock_timestamp(), sign_at) - sign_at),
+                'lag_ms', coalesce(regent.millis(greatest(lag, clock_timestamp() - busy.heard_at)), 0),
                 'gap_ms', regent.millis(greatest(clock_timestamp(), gap_since) - gap_since),
                 'kept_bytes', (greatest(pg_current_wal_lsn(), restart_lsn) - restart_lsn)::bigint,
                 'room_bytes', case when safe_wal_size < 0 then 0 else safe_wal_size end)
-            from regent.sent left join regent.heard using (region) left join lateral (
+            from regent.silences() as sent left join regent.busy_links() as busy using (region) left join regent.heard using (region) left join lateral (
                 select restart_lsn, safe_wal_size from pg_get_replication_slots() where slot_name ~ ('^{{slot_prefix}}.*_to_' || region || '_') limit 1
-            ) as slot on true, lateral (
-                -- Beats may come through a third region, so only acknowledgements show that the link itself works.
-                select case when arrived_at is not null then least(arrived_at, (select n.arrived_at from regent.neighbor n where n.region = sent.region)) end
-            ) as direct (heard_at) order by region),
+            ) as slot on true, coalesce(received_at, sent.heard_at) as sign_at order by region),
         'differences', array(
             select jsonb_build_object('table', table_number, 'region', region, 'rows', count(*), 'key', left(min(key::text), 80))
             from regent.suspect where is_confirmed group by table_number, region order by table_number, region),

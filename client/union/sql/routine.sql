@@ -45,7 +45,7 @@ end $$;
 create or replace function regent.has_sign_of_problem() returns boolean language plpgsql stable as $$
 begin
     return exists (select from regent.pending_index) or exists (select from regent.schema_difference)
-        or exists (select from regent.unfinished_build);
+        or exists (select from regent.unfinished_build) or exists (select from regent.busy_links());
 end $$;
 
 -- {"is_complete", "report"}. An incomplete report has no hazards, and only the tables whose figures may have changed since the

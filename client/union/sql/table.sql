@@ -13,6 +13,22 @@ begin
     return row({{present_key}}, 1, '{"0.0": 1}', null, null, {{ones}}, {{zeros}}, {{first_records}}, '{}', null)::regent.shadow_{{n}};
 end {{quote}};
 
+-- The texts for a tombstone. A row that is too large for them leaves its large values out, unless it may have to come back.
+create or replace function regent.last_texts_{{n}}(present {{table}}, is_own boolean) returns jsonb language plpgsql stable as {{quote}}
+begin
+    -- No smaller row expands that much.
+    if pg_column_size(present) < 400000 then return regent.to_texts_{{n}}(present); end if;
+    begin
+        return regent.to_texts_{{n}}(present);
+    exception when program_limit_exceeded or internal_error then
+        if not {{deletes_win}} or is_own and exists (select from pg_constraint where confrelid = {{table_name}}::regclass) then
+            raise program_limit_exceeded using message = 'this row is too large for a shared table: its text exceeds 256 MB',
+                hint = 'Give its large columns a null or an empty value, and delete it then.';
+        end if;
+        return jsonb_strip_nulls({{small_texts}});
+    end;
+end {{quote}};
+
 -- Records a write of this region, and appends its state to the journal. `kind` is 'insert', 'update', 'delete', or
 -- 'repair' for a value that is given up: its stamp loses against each write that was made without knowing of it.
 -- `successor` has the new values of a row that is deleted because its key has changed, or false if it surely has not.
@@ -64,13 +80,14 @@ begin
         end if;
         shadow.stamps := regent.padded(shadow.stamps, {{ones}});
         former_stamps := shadow.stamps;
-        if kind = 'remove' and {{has_policy}} then
+        if kind in ('delete', 'remove') then texts := regent.last_texts_{{n}}(changed, is_own => true); end if;
+        if kind = 'remove' and {{has_policy}} and texts ?& array[{{names}}] then
             shadow.counted := coalesce(shadow.counted, '{}')
                 || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted, 'place', pg_current_wal_insert_lsn() - '0/0');
         end if;
         if kind in ('delete', 'remove') then
             shadow.deleted := shadow.vector;
-            shadow.last := regent.to_texts_{{n}}(changed);
+            shadow.last := texts;
         else
             event := coalesce((shadow.vector ->> writer)::bigint, 0) + 1;
             shadow.vector := shadow.vector || jsonb_build_object(writer, event);
@@ -86,7 +103,7 @@ begin
     end loop;
     stamps := shadow.stamps;
     {{omissions}}
-    texts := regent.to_texts_{{n}}(changed);{{markers}}
+    texts := coalesce(texts, regent.to_texts_{{n}}(changed));{{markers}}
     perform regent.send_{{n}}(jsonb_build_object(
         'row', texts, 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
         'o', shadow.overwrites{{version_field}}) || case when successor is null then '{}' else jsonb_build_object('to', successor) end
@@ -227,6 +244,12 @@ begin
             shadow.deleted := regent.join_vectors(earlier.deleted, nullif(state -> 'x', 'null'));
             if not shadow.overwrites @> overwrites then shadow.overwrites := regent.join_vectors(shadow.overwrites, overwrites); end if;
             is_concurrent := shadow.vector <> earlier.vector and shadow.vector <> vector;
+            if {{has_policy}} and is_concurrent then
+                if not earlier.vector ?| array(select jsonb_object_keys(vector)) then
+                    perform regent.note_{{n}}('twins', null, jsonb_build_array(state || jsonb_build_object('row', regent.to_texts_{{n}}(incoming)),
+                        jsonb_build_object('row', regent.to_texts_{{n}}(merged), 'v', earlier.vector, 'x', earlier.deleted, 't', earlier.stamps)));
+                end if;
+            end if;{{spelling}}
             {{joins}}
         elsif state -> 't' @> 'null' then
             return 'row';
@@ -244,9 +267,9 @@ begin
         end if;
         is_alive := regent.is_alive(shadow.vector, shadow.deleted) and not ({{deletes_win}} and shadow.deleted is not null);
         if {{deletes_win}} and was_alive and not is_alive and generation = earlier.generation and regent.has_unseen_write(earlier.vector, shadow.deleted) then
-            losses := array[jsonb_build_object('kind', 'row_deleted', 'lost', regent.to_texts_{{n}}(present))];
+            losses := array[jsonb_build_object('kind', 'row_deleted', 'lost', regent.last_texts_{{n}}(present, is_own => false))];
         end if;
-        shadow.last := case when is_lifted or not is_alive then regent.to_texts_{{n}}(merged) end;
+        shadow.last := case when not is_alive then regent.last_texts_{{n}}(merged, is_own => false) when is_lifted then regent.to_texts_{{n}}(merged) end;
         is_changed := not has_row or {{values_differ}};
         if has_row = is_alive and record_image_eq(shadow, earlier) and not (is_alive and is_changed) then return 'known'; end if;
 
@@ -270,7 +293,7 @@ begin
             end if;
         elsif not has_row then
             insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
-        elsif is_changed then
+        elsif is_changed then{{respelling}}
             {{update}}
         end if;
         {{parents}}

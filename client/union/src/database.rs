@@ -20,6 +20,11 @@ set timezone = 'UTC'; set bytea_output = hex; set quote_all_identifiers = off; s
 set idle_in_transaction_session_timeout = 0; set exit_on_error = off;
 select set_config(name, '0', false) from pg_settings where name = 'transaction_timeout'";
 
+/// What `ALTER DATABASE` and `ALTER ROLE` have stored for this session.
+const DEFAULTS: &str = "select array(select setconfig::text from pg_db_role_setting
+    where setdatabase in (0, (select oid from pg_database where datname = current_database()))
+        and setrole in (0, (select oid from pg_roles where rolname = session_user)) order by setdatabase, setrole)";
+
 /// Drops the publications of all links.
 pub const DROP_PUBLICATIONS: &str = "do $$ begin execute (
     select concat(string_agg(format('drop publication %I;', pubname), '')) from pg_publication where pubname ~ '^regent_to_[0-9]+$'
@@ -28,13 +33,20 @@ pub const DROP_PUBLICATIONS: &str = "do $$ begin execute (
 /// The connection must be that of a superuser.
 pub struct Database {
     pub(crate) client: Client,
+    defaults: Vec<String>,
     prepared: Mutex<BTreeMap<&'static str, Statement>>,
 }
 
 impl Database {
     pub async fn new(client: Client) -> Result<Database, Error> {
         client.batch_execute(&format!("{SESSION}; set regent_union.agent_format = {FORMAT}")).await?;
-        Ok(Database { client, prepared: Mutex::default() })
+        let defaults = client.query_one(DEFAULTS, &[]).await?.try_get(0)?;
+        Ok(Database { client, defaults, prepared: Mutex::default() })
+    }
+
+    /// Whether a new session would begin with other settings. The gate writes rows under those of the beginning.
+    pub async fn has_stale_defaults(&self) -> Result<bool, Error> {
+        Ok(self.query_prepared(DEFAULTS, &[]).await?.try_get::<_, Vec<String>>(0)? != self.defaults)
     }
 
     /// For a frequent query with one row. After the first call, it takes one round trip and no planning.

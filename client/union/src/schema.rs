@@ -20,6 +20,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../sql/migrations/4.sql"),
     include_str!("../sql/migrations/5.sql"),
     include_str!("../sql/migrations/6.sql"),
+    include_str!("../sql/migrations/7.sql"),
 ];
 
 /// A serial key must have room for this many rows in each region.
@@ -115,10 +116,13 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/ddl/rule.sql"),
     include_str!("../sql/ddl/truncate.sql"),
     include_str!("../sql/members/salvage.sql"),
+    include_str!("../sql/home/dependents.sql"),
+    include_str!("../sql/home/twins.sql"),
     include_str!("../sql/check/inspect.sql"),
     include_str!("../sql/check/compare.sql"),
     include_str!("../sql/fallbacks.sql"),
     include_str!("../sql/overload.sql"),
+    include_str!("../sql/settings.sql"),
     include_str!("../sql/problems.sql"),
     include_str!("../sql/report.sql"),
     include_str!("../sql/routine.sql"),

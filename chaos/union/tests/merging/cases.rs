@@ -124,6 +124,7 @@ async fn step(
         ["hold", from, ">", to] => regions.held = regions.take(number(from), number(to)).await,
         ["release", to] => regions.deliver(number(to), &regions.held).await,
         ["silence", from, ">", to] => regions.silence(number(from), number(to)).await,
+        ["reconnect", region] => regions.reconnect(number(region)).await,
         ["switch"] => regions.switch().await,
         ["beat", region] => regions.tick(number(region)).await,
         ["standby", region] => standby.push(regions.standby(number(region)).await),

@@ -354,9 +354,11 @@ impl<'a> Regions<'a> {
             agent.client().batch_execute("update regent.told set told_at = null").await.unwrap();
             self.run_statements(number).await;
         }
-        let due = "update regent.waiting set tried_at = tried_at - interval '2 s'";
-        // On a busy machine, the time of one call may suffice for only one state.
-        for _ in 0..agent.client().execute(due, &[]).await.unwrap() {
+        // On a busy machine, the time of one call may suffice for only one state. Each call tries all misfits.
+        let due =
+            "with due as (update regent.waiting set tried_at = tried_at - interval '2 s' returning reason)
+            select least(count(*), count(*) filter (where reason <> 'misfit') + 2) from due";
+        for _ in 0..agent.client().query_one(due, &[]).await.unwrap().get::<_, i64>(0) {
             agent.retry(std::time::Duration::ZERO).await.unwrap();
         }
         agent.send_rows(1_000).await.unwrap();
@@ -491,6 +493,14 @@ impl<'a> Regions<'a> {
             );
         }
         found
+    }
+
+    /// Gives a region new sessions.
+    pub async fn reconnect(&mut self, number: u8) {
+        let region = Region::connect(self.server, self.region(number).name.clone()).await;
+        region.agent.prepare_to_join().await.unwrap();
+        self.regions.insert(number, region);
+        self.mutate().await;
     }
 
     /// Makes a standby of a region, which gets nothing from now on.

@@ -91,7 +91,9 @@ async fn work(
             }
         }
         let _ = outcomes.send(Ok(()));
-        if matches!(job, Job::Apply) && database.last_replay().await? != first_replay {
+        if matches!(job, Job::Apply)
+            && (database.last_replay().await? != first_replay || database.has_stale_defaults().await?)
+        {
             return Ok(());
         }
     }

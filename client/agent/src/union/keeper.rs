@@ -181,6 +181,9 @@ impl Keeper {
             let is_pressing = do_chores(&chores, &session.database, union, &mut self.failures).await;
             return self.finish_look(kept_session, session, union, is_pressing).await;
         }
+        if session.database.has_stale_defaults().await? {
+            return Ok(Look { report: session.report, is_pressing: true });
+        }
         (session.routine, session.report) = (None, None);
         let membership = session.database.membership().await?;
         if is_new && let Some(membership) = membership {

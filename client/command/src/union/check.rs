@@ -91,6 +91,7 @@ impl Run<'_, '_> {
                     found.is_complete
                         && found.differences.is_empty()
                         && (found.unsettled == 0 || comparison.verdict() == Verdict::Open)
+                        && !self.differs_in_vain(&union, &comparison, found).await?
                 }
                 _ => comparison.verdict() != Verdict::Different,
             };
@@ -103,12 +104,34 @@ impl Run<'_, '_> {
             return Ok(Exit::Ok);
         }
         self.session.remark(&match is_settled(&overview) {
+            true if is_repair => "regent: the repair has not made the regions equal".to_owned(),
             true => format!("regent: `regent union check {union} --repair` makes the regions equal"),
             false => {
                 format!("regent: see `regent union status {union}`. If all writes have arrived, add --repair")
             }
         })?;
         Ok(Exit::Unwell)
+    }
+
+    /// Whether a table still differs although the repair has found no row to change.
+    async fn differs_in_vain(
+        &mut self,
+        union: &UnionName,
+        comparison: &Comparison,
+        found: &Findings,
+    ) -> Result<bool, Failure> {
+        let table = &comparison.table;
+        if !found.repaired.is_empty() {
+            return Ok(false);
+        }
+        let again =
+            self.patient.compare_table(TableOfUnion { union: union.clone(), table: table.clone() }).await?;
+        if again.verdict() == Verdict::Different {
+            self.session.remark(&clean(&format!(
+                "regent: {table} still differs, and the repair has found no row to change. Compare its generated columns"
+            )))?;
+        }
+        Ok(again.verdict() == Verdict::Different)
     }
 
     async fn findings(

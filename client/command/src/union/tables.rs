@@ -52,8 +52,9 @@ enum Mode {
 pub struct NewRule {
     /// The union.
     union: UnionName,
-    /// The table, as in SQL.
-    table: String,
+    /// The table, as in SQL. Tables that a foreign key links can change their mode only together.
+    #[arg(required = true, value_name = "TABLE")]
+    tables: Vec<String>,
     #[command(flatten)]
     rules: RuleOptions,
     /// Who writes the table.
@@ -254,7 +255,9 @@ impl Run<'_, '_> {
     pub(super) async fn set_rule(&mut self, rule: NewRule) -> Outcome {
         let rules = rule.rules.rules()?;
         let arguments = json!({
-            "table": rule.table,
+            // An agent of 1.1.0 reads only this, and must not change one of several.
+            "table": if let [only] = &rule.tables[..] { only.clone() } else { rule.tables.join(", ") },
+            "tables": rule.tables,
             "columns": rules.columns,
             "first_claims": rules.first_claims,
             "merges": rule.rules.uniques(Rival::Merged),
@@ -268,7 +271,10 @@ impl Run<'_, '_> {
             return Ok(Exit::Open);
         };
         self.session.answer(&UnionView::from(&overview), || {
-            format!("table {} has its new rule in all regions\n", clean(&rule.table))
+            rule.tables
+                .iter()
+                .map(|table| format!("table {} has its new rule in all regions\n", clean(table)))
+                .collect()
         })
     }
 }

@@ -7,12 +7,31 @@ create or replace function regent.bucket_query(shared regent.shared, columns tex
         '@hash', 'hashtextextended(row({{row_key}})::text collate "C", 0)'), regent.template_values(shared))
 $$;
 
+create or replace function regent.generated_columns(shared regent.shared) returns text[] language sql stable as $$
+    select array(select attname from pg_attribute where attrelid = shared.name::regclass and attgenerated = 's' and not attisdropped order by 1)
+$$;
+
+-- What a row stores beside its merged values: its spelling of the key, and its generated columns.
+create or replace function regent.unmerged_columns(shared regent.shared) returns text[] language sql stable as $$
+    select case when shared.is_keyless then '{}' else shared.key_columns || regent.generated_columns(shared) end
+$$;
+
+create or replace function regent.unmerged_texts(shared regent.shared) returns text language sql stable as $$
+    select format('array[%s]::text[]', string_agg(format('row(t.%I)::text collate "C"', name), ', ')) from unnest(regent.unmerged_columns(shared)) as name
+$$;
+
+-- The condition that the row `t` has the key $1.
+create or replace function regent.has_given_key(shared regent.shared) returns text language sql stable as $$
+    select regent.list(regent.with_rule(regent.fields_of(shared), 'key'), 't.@column @equals ($1 ->> @name)::@type', ' and ')
+$$;
+
 -- {bucket of `finer_bits`: [rows, hash]}. Equal rows of a table without a key would cancel in an exclusive or.
 create or replace function regent.hash_buckets(shared regent.shared, question jsonb) returns jsonb language sql set enable_seqscan = on as $$
     select regent.as_owner(shared.name::regclass, format($sql$
         select coalesce(jsonb_object_agg(bucket, summary), '{}') from (
-            select key & ((1::bigint << ($1 -> 'finer_bits')::int) - 1) as bucket, jsonb_build_array(count(*), sum(hashtextextended(content, key)) %% 1e15) as summary
-            from (%s offset 0) as chosen group by 1) as buckets$sql$, regent.bucket_query(shared, '@hash as key, {{content}} as content')), question)
+            select key & ((1::bigint << ($1 -> 'finer_bits')::int) - 1) as bucket, jsonb_build_array(count(*), sum(hashtextextended(content || unmerged::text, key)) %% 1e15) as summary
+            from (%s offset 0) as chosen group by 1) as buckets$sql$,
+        replace(regent.bucket_query(shared, '@unmerged, @hash as key, {{content}} as content'), 'select @unmerged', 'select ' || regent.unmerged_texts(shared) || ' as unmerged')), question)
 $$;
 
 create or replace function regent.keys_in_buckets(shared regent.shared, question jsonb) returns jsonb language sql set enable_seqscan = on as $$
@@ -22,21 +41,27 @@ create or replace function regent.keys_in_buckets(shared regent.shared, question
     ) as sized where bytes_before < 50000
 $$;
 
--- `content` is null without a row. `columns` has a hash for each of merged_columns.
+-- `content` is null without a row. `columns` has a hash for each of the merged and the unmerged columns.
 create or replace function regent.look_at(shared regent.shared, key jsonb) returns jsonb language plpgsql as $$
 declare
     fingerprint jsonb;
     state jsonb;
+    unmerged jsonb;
 begin
     execute format('select regent.fingerprint_%1$s($1), regent.state_%1$s($1)', shared.number) into fingerprint, state using key;
-    return jsonb_build_object('version', fingerprint -> 0, 'content', fingerprint -> 1, 'generation', state -> 'g',
+    if not shared.is_keyless then
+        select * into unmerged from regent.as_owner(shared.name::regclass,
+            format('select to_jsonb(%s) from %s t where %s', regent.unmerged_texts(shared), shared.name, regent.has_given_key(shared)), key);
+    end if;
+    return jsonb_build_object('version', fingerprint -> 0, 'content', (fingerprint ->> 1)::bigint # coalesce(jsonb_hash_extended(unmerged, 0), 0), 'generation', state -> 'g',
         'waits', exists (select from regent.waiting w where w.table_number = shared.number and w.state -> 'row' @> key),
         'columns', array(
             select hashtext(case regent.rule_of(shared.rules, name)
                 when 'counter' then trim_scale(value::numeric)::text
                 when 'set' then array(select distinct unnest(value::text[]) collate "C" order by 1)::text
                 else value end collate "C") & 16777215
-            from unnest(shared.merged_columns) as name, jsonb_extract_path_text(state, 'row', name) as value));
+            from unnest(shared.merged_columns) as name, jsonb_extract_path_text(state, 'row', name) as value)
+            || array(select hashtext(value collate "C") & 16777215 from jsonb_array_elements_text(unmerged) as value));
 end $$;
 
 create or replace function regent.look_at_all(shared regent.shared, question jsonb) returns jsonb language plpgsql as $$
@@ -76,6 +101,10 @@ declare
 begin
     if step = 'prepare' and has_row then
         is_replaced := case when shared.is_keyless then regent.recount(shared.number, key) else regent.is_tombstone(state, shared.policy) end;
+        -- No state has these, so each region computes them again.
+        perform regent.as_owner(shared.name::regclass, format('update %s t set %s where %s returning null::jsonb',
+            shared.name, string_agg(format('%I = default', name), ', '), regent.has_given_key(shared)), key)
+        from unnest(regent.generated_columns(shared)) as name having count(*) > 0 and not shared.is_keyless;
     end if;
     if step = 'resend' and state is not null then
         perform regent.send_copy(shared.number, state);
@@ -107,5 +136,7 @@ begin
             if question ->> 'step' = 'prepare' then execute format('select regent.forget_%s()', shared.number); end if;
             perform regent.repair_row(shared, question ->> 'step', difference) from jsonb_array_elements(question -> 'differences') as difference;
     end case;
-    return answer || jsonb_build_object('horizon', regent.horizon(), 'columns', shared.merged_columns, 'shape', array[shared.number, shared.version]);
+    -- The last number of the shape keeps these hashes from being compared with those of revision 6.
+    return answer || jsonb_build_object('horizon', regent.horizon(), 'columns', shared.merged_columns || regent.unmerged_columns(shared),
+        'shape', array[shared.number, shared.version, 7]);
 end $$;

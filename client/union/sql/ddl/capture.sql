@@ -158,12 +158,38 @@ begin
         -- Names may have changed during the build.
         return jsonb_build_object('statement', pg_get_indexdef(created), 'index', regent.full_name(created),
             'settings', (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(statement -> 'settings')
-                where key ~ '_mem$|^max_parallel_'));
+                where key ~ '_mem$|^max_parallel_|^(timezone|datestyle|intervalstyle|extra_float_digits|bytea_output)$'));
     end if;
     return jsonb_strip_nulls(jsonb_build_object('settings', statement -> 'settings', 'password_of', statement -> 'password_of',
         'session', regent.session_of(statement),
         'verifier', (select rolpassword from pg_authid where rolname = statement ->> 'password_of'),
         'validated', case when statement -> 'validated' <> '[]' then jsonb_build_object('table', regent.full_name(target), 'names', statement -> 'validated') end));
+end $$;
+
+-- The hazards that are foreign keys to local tables, or all others. Linked tables become local or shared one after the other,
+-- so only the commit can judge those.
+create or replace function regent.links(hazards text[], are_links boolean) returns text[] language sql immutable as $$
+    select array(select hazard from unnest(hazards) as hazard where (hazard like 'foreign key % or keep both local') = are_links)
+$$;
+
+create or replace function regent.count_hazards(are_links boolean) returns jsonb language plpgsql stable as $$
+begin
+    return (select coalesce(jsonb_object_agg(number, cardinality(regent.links(hazards, are_links))), '{}') from regent.shared where hazards <> '{}');
+end $$;
+
+-- A new name changes the text of a hazard, but not their number.
+create or replace function regent.check_hazards(former jsonb, are_links boolean) returns void language plpgsql as $$
+begin
+    perform regent.refuse_table(name::regclass, present) from regent.shared, regent.links(hazards, are_links) as present
+    where hazards <> '{}' and cardinality(present) > regent.number_in(former, number::text);
+end $$;
+
+create or replace function regent.check_links() returns void language plpgsql as $$
+declare
+    former jsonb;
+begin
+    delete from regent.former_links returning counts into former;
+    if found then perform regent.check_hazards(former, are_links => true); end if;
 end $$;
 
 -- Refuses what the regions could not merge any more. `former` has the hazards of each table before the statement.
@@ -180,8 +206,7 @@ begin
             or not array(select tgname::text from pg_trigger join pg_proc p on p.oid = tgfoid where tgrelid = relation and pronamespace = 'regent'::regnamespace)
                 @> array_remove(array['!regent', 'regent_truncate', case when policy is not null then 'regent_foreign_keys' end], null)))
     from regent.shared s where change -> 'changed' ? number::text;
-    -- A new name changes the text of a hazard, but not their number.
-    perform regent.refuse_table(name::regclass, hazards) from regent.shared where cardinality(hazards) > regent.number_in(former, number::text);
+    perform regent.check_hazards(former, are_links => false);
 end $$;
 
 create or replace function regent.send_changed_rows(change jsonb) returns void language plpgsql as $$
@@ -192,15 +217,20 @@ begin
     ) as unrepeatable (columns), regent.table_keys(case when columns is not null then number end) as key;
 end $$;
 
--- Follows a change at home, and sends it with the rows that the other regions cannot compute.
-create or replace function regent.make_change(change jsonb) returns void language plpgsql as $$
+-- Follows a change at home, and sends it with the rows that the other regions cannot compute. With `is_open`, further ones may
+-- follow before regent.check_links.
+create or replace function regent.make_change(change jsonb, is_open boolean default false) returns void language plpgsql as $$
 declare
-    hazards jsonb := (select jsonb_object_agg(number, cardinality(s.hazards)) from regent.shared s where s.hazards <> '{}');
+    hazards jsonb := regent.count_hazards(are_links => false);
+    links jsonb := regent.count_hazards(are_links => true);
 begin
     perform regent.hold_changed(change);
     change := change || (select jsonb_build_object('local_tables', local_tables) from regent.membership);
     perform regent.keep_former_rows(change);
     perform regent.end_tables(change), regent.follow_change(change), regent.check_tables(change, hazards), regent.send_change(change);
+    if regent.count_hazards(are_links => true) <> links then insert into regent.former_links (counts) values (links) on conflict do nothing; end if;
+    -- The gate of 1.0.0 checks nothing at the commit.
+    if not is_open or current_setting('regent.union_format', true) is null then perform regent.check_links(); end if;
     if change -> 'begun' <> '{}' or change @? '$.changed.*.computed.*' then
         perform regent.with_stored_values(format('select regent.send_changed_rows(%L)', change));
     end if;
@@ -243,6 +273,6 @@ begin
     perform regent.follow_differences(change);
     delete from regent.unfinished_build where transaction = (statement ->> 'build')::xid8;
     if statement -> 'unfinished_indexes' <> '[]' then perform regent.keep_indexes_invalid(); end if;
-    perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
+    perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)), is_open => true);
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

@@ -54,8 +54,8 @@ $$;
 create or replace function regent.use_build_settings(settings jsonb) returns void language plpgsql as $$
 declare
     former jsonb := (
-        select coalesce(jsonb_object_agg(name, setting), '{}') from pg_settings
-        where settings ? name and context = 'user' and name ~ '_mem$|^max_parallel_|^search_path$');
+        select coalesce(jsonb_object_agg(lower(name), setting), '{}') from pg_settings where settings ? lower(name) and context = 'user'
+            and name ~* '_mem$|^max_parallel_|^(search_path|timezone|datestyle|intervalstyle|extra_float_digits|bytea_output|lc_monetary)$');
 begin
     perform set_config('regent_union.former_settings', former::text, false), set_config('track_activities', 'on', false);
     perform set_config(name, settings ->> name, false) from jsonb_object_keys(former) as name;
@@ -82,7 +82,9 @@ begin
     statement := case when exists (select from pg_index where indexrelid = to_regclass(pending.name))
         then 'DROP INDEX CONCURRENTLY ' || pending.name
         else regexp_replace(pending.change ->> 'statement', 'INDEX', 'INDEX CONCURRENTLY') end;
-    perform regent.use_build_settings(regent.settings_of(pending.change));
+    -- Home has printed the constants of the statement for the locale C.
+    perform regent.use_build_settings(regent.settings_of(pending.change) || jsonb_build_object('lc_monetary',
+        case when statement ~ '::money' then 'C' else (select reset_val from pg_settings where name = 'lc_monetary') end));
     return statement;
 end $$;
 

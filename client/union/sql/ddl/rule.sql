@@ -32,25 +32,32 @@ begin
     return jsonb_build_object('ended', regent.ending(shared, 'replaced'), 'begun', regent.beginning(relation, rules, policy, false));
 end $$;
 
-create or replace function regent.set_rule(request jsonb) returns jsonb language plpgsql set session_replication_role = replica set search_path = pg_catalog, pg_temp
-set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set client_min_messages = warning as $$
+create or replace function regent.set_table_rule(wanted text, request jsonb) returns void language plpgsql as $$
 declare
-    relation regclass := regent.named_relation(request ->> 'table');
+    relation regclass := regent.named_relation(wanted);
     name text := regent.full_name(relation);
     change jsonb;
 begin
-    request := jsonb_strip_nulls(request);
-    if not regent.tracks_schema() then
-        raise exception 'rules can be changed only in a union that shares all tables' using hint = 'Run `regent union share --all`, or unshare the table and share it again.';
-    elsif not exists (select from pg_class where oid = relation and relkind in ('r', 'p') and not relispartition) then
-        raise exception 'there is no table %', request ->> 'table' using errcode = 'undefined_table', hint = 'For a partition, name the partitioned table.';
-    elsif request ->> 'mode' not in ('shared', 'owned', 'local') then
-        raise exception 'there is no mode "%": expected shared, owned or local', request ->> 'mode';
+    if not exists (select from pg_class where oid = relation and relkind in ('r', 'p') and not relispartition) then
+        raise exception 'there is no table %', wanted using errcode = 'undefined_table', hint = 'For a partition, name the partitioned table.';
     end if;
     perform regent.lock_schema(), regent.require_home(), regent.lock_table(name);
     update regent.membership set local_tables = array_remove(local_tables, name) || case when request ->> 'mode' = 'local' then array[name] end;
     change := regent.new_change('regent union rule ' || name) || '{"ended": {}, "changed": {}, "begun": {}}' || regent.rule_effects(relation, request);
-    perform regent.make_change(change || jsonb_build_object('related', regent.tables_related_to(array[relation])));
-    perform regent.seal();
+    perform regent.make_change(change || jsonb_build_object('related', regent.tables_related_to(array[relation])), is_open => true);
+end $$;
+
+-- In place of "table", the request may have several "tables".
+create or replace function regent.set_rule(request jsonb) returns jsonb language plpgsql set session_replication_role = replica set search_path = pg_catalog, pg_temp
+set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set client_min_messages = warning as $$
+begin
+    request := jsonb_strip_nulls(request);
+    if not regent.tracks_schema() then
+        raise exception 'rules can be changed only in a union that shares all tables' using hint = 'Run `regent union share --all`, or unshare the table and share it again.';
+    elsif request ->> 'mode' not in ('shared', 'owned', 'local') then
+        raise exception 'there is no mode "%": expected shared, owned or local', request ->> 'mode';
+    end if;
+    perform regent.set_table_rule(name, request) from jsonb_array_elements_text(coalesce(request -> 'tables', jsonb_build_array(request -> 'table'))) as name;
+    perform regent.check_links(), regent.seal();
     return jsonb_build_object('version', regent.schema_version());
 end $$;

@@ -10,9 +10,36 @@ create or replace function regent.needs_answer(change jsonb) returns boolean lan
     select change -> 'dropped' <> '{}' or change -> 'computed' <> '{}' or change -> 'has_lost_partition' = 'true'
 $$;
 
+-- An expression that names an enum which is gone, with texts in place of all enums. Null if it needs no such change, or may
+-- do more than compare labels: texts have another order.
+create or replace function regent.without_enums(change jsonb, expression text) returns text language plpgsql stable as $$
+declare
+    -- Every second one is the inside of a string.
+    parts text[] := string_to_array(expression, '''');
+    code text := (select string_agg(part, ' ') from unnest(parts) with ordinality as p (part, place) where place % 2 = 1);
+    enums text[] := array(
+        select distinct entry ->> 'type' from jsonb_path_query(jsonb_build_array(change -> 'former', change -> 'definition' -> 'columns'), '$[*].*') as entry
+        where entry ->> 'plain' = 'text' and strpos(code, '::' || (entry ->> 'type')) > 0);
+begin
+    if not exists (select from unnest(enums) as type where to_regtype(type) is null)
+        or regexp_replace(code, '<>|\m(COALESCE|NULLIF|lower|upper|replace)\(', ' ', 'g') ~ '[<>]|[\w"]\('
+    then
+        return null;
+    end if;
+    return (
+        select string_agg(case when place % 2 = 1 then regexp_replace(part, format('::(%s)(?![\w"$])', names), '::text', 'g') else part end, '''' order by place)
+        from unnest(parts) with ordinality as p (part, place),
+            (select string_agg(regexp_replace(type, '\W', '\\\&', 'g'), '|') from unnest(enums) as type) as listed (names));
+end $$;
+
 -- The query for a computed column of the row $1. A type that was dropped since is read as text.
 create or replace function regent.computation(change jsonb, name text, failed text[]) returns text language plpgsql stable as $$
+declare
+    plain text := regent.without_enums(change, change #>> array['computed', name, 'expression']);
 begin
+    if plain is not null then
+        change := jsonb_set(change, array['computed', name], jsonb_build_object('expression', plain, 'is_cast', true));
+    end if;
     return (
         select case
             when source ? 'expression' then format('select to_jsonb(%s) from (select %s) as t', case
@@ -91,7 +118,7 @@ begin
     for name in select key from jsonb_object_keys(texts) as key where key = any (computed) or not columns ? key loop
         continue when jsonb_typeof(texts -> name) = 'object' and columns ? name;
         result := case when columns ? name and name <> all (failed)
-            then regent.evaluate(relation, regent.assignment(name, columns -> name), texts, 'UTC') end;
+            then regent.evaluate(relation, regent.assignment(name, columns -> name), texts, coalesce(change ->> 'timezone', 'UTC')) end;
         failed := array_remove(failed, name);
         if result is null then lost := lost || jsonb_build_object(name, texts -> name); end if;
         texts := texts - name;

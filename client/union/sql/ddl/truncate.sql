@@ -8,8 +8,15 @@ declare
         select case when is_keyless then format('regent.to_texts_%s((t.*)::%s), %s', number, name, case kind when 'insert' then 1 else -1 end)
             else format('(t.*)::%1$s, (t.*)::%1$s, %2$L', name, kind) end
         from regent.shared where number = table_number);
+    root regclass := regent.root(relation);
+    -- The owner of the table may be able to read a partition only through it.
+    source text := (
+        select case when has_table_privilege(regent.owner_of(root), oid, 'select') and has_schema_privilege(regent.owner_of(root), relnamespace, 'usage')
+            then format('%s t', relation)
+            else format('%s t where t.tableoid = any (%L::oid[]) and %s', root, regent.relations(relation)::oid[], coalesce(pg_get_partition_constraintdef(oid), 'true')) end
+        from pg_class where oid = relation);
 begin
-    perform regent.as_owner(regent.root(relation), format('select to_jsonb(count(regent.write_%s(%s))) from %s t', table_number, arguments, relation));
+    perform regent.as_owner(root, format('select to_jsonb(count(regent.write_%s(%s))) from %s', table_number, arguments, source));
 end $$;
 
 -- It fires for a partitioned table and for each partition. Rows that other regions insert meanwhile stay.

@@ -58,30 +58,32 @@ exception when others then
     return false;
 end $$;
 
--- Tries each misfit alone, for as long as that helps. Returns whether some are left.
+-- Tries each misfit alone, for as long as that helps. Returns whether some are left. A pass may fit only one link of a
+-- chain, so with more than twenty left it goes on only while each fits a quarter.
 create or replace function regent.fit_singly(first_id bigint default 0) returns boolean language plpgsql as $$
 declare
     misfit regent.waiting;
-    has_progress boolean := true;
-    has_rest boolean;
+    fitted int;
+    failed int;
     last_fitted bigint;
 begin
-    while has_progress loop
-        has_progress := false;
-        has_rest := false;
+    loop
+        fitted := 0;
+        failed := 0;
         for misfit in select * from regent.waiting where id >= first_id and reason = 'misfit' and table_number in (select number from regent.shared) order by id loop
             -- The others have failed since the last change.
-            if not has_progress and misfit.id > last_fitted then return true; end if;
+            if fitted = 0 and misfit.id > last_fitted then return true; end if;
             if (regent.try_to_fit(misfit.table_number, misfit.state)).error is null then
                 delete from regent.waiting where id = misfit.id;
-                has_progress := true;
+                fitted := fitted + 1;
                 last_fitted := misfit.id;
             else
-                has_rest := true;
+                failed := failed + 1;
             end if;
         end loop;
+        exit when fitted = 0 or failed = 0 or failed > greatest(20, 3 * fitted);
     end loop;
-    return has_rest;
+    return failed > 0;
 end $$;
 
 -- Writes all these rows, or none. Returns the places of those that prevent it. Each entry is [table, key, state, former row].
@@ -130,7 +132,7 @@ begin
     loop
         offenders := regent.try_together(entries);
         exit when offenders is null;
-        entries := array(select entry from unnest(entries) with ordinality as e (entry, place) where place <> all (offenders));
+        entries := regent.without_offenders(entries, offenders);
     end loop;
 end $$;
 
@@ -145,10 +147,20 @@ begin
 end $$;
 
 create or replace function regent.fit_or_reject() returns void language plpgsql as $$
+declare
+    before bigint;
+    after bigint;
 begin
     if regent.admit_held_rows() then perform regent.fit_singly(); end if;
-    perform regent.fit_together();
-    if regent.fit_singly() and regent.may_reject() then
+    loop
+        perform regent.fit_together();
+        before := (select count(*) from regent.waiting where reason = 'misfit');
+        if not regent.fit_singly() then return; end if;
+        after := (select count(*) from regent.waiting where reason = 'misfit');
+        -- Otherwise regent.fit_singly may have stopped early.
+        exit when after <= 20 or after >= before;
+    end loop;
+    if regent.may_reject() then
         perform regent.reject_misfits();
         perform regent.fit_singly();
     end if;

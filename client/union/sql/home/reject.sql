@@ -114,6 +114,30 @@ begin
     rejection.columns := array(select key from jsonb_each(merged -> 'row') where value <> rejection.kept_row -> key order by key);
 end $$;
 
+-- Moves the cases of these new rejections into those of the parents that they lack. A child can come before its parent.
+create or replace function regent.join_cases(children uuid[], parents jsonb[]) returns void language plpgsql as $$
+declare
+    -- {case: [the case that is so many steps above it, the lowest on the way]}
+    links jsonb := (
+        select jsonb_object_agg(child, array[case_id, child]) from unnest(children, parents) as lack (child, parent), lateral (
+            select case_id from regent.rejection
+            where table_name = parent ->> 'table' and rejected_row @> (parent -> 'row') and resolution is null and operation <> 'delete'
+            order by rejected_at desc limit 1) as of_parent);
+    steps bigint := 1;
+    link record;
+begin
+    while steps < cardinality(children) loop
+        links := (
+            select jsonb_object_agg(key, array[coalesce(links -> (value ->> 0) ->> 0, value ->> 0), least(value ->> 1, links -> (value ->> 0) ->> 1)])
+            from jsonb_each(links));
+        steps := steps * 2;
+    end loop;
+    -- A case that still has a link is on a cycle, whose lowest one stands for all.
+    for link in select key::uuid as child, coalesce(links -> (value ->> 0) ->> 1, value ->> 0)::uuid as top from jsonb_each(links) loop
+        update regent.rejection set case_id = link.top where case_id = link.child;
+    end loop;
+end $$;
+
 create or replace function regent.reject_misfits() returns void language plpgsql set regent_union.is_rejecting = 'on' as $$
 declare
     misfit record;
@@ -121,10 +145,9 @@ declare
     has_row boolean;
     merged jsonb;
     parent jsonb;
-    -- {id of a new rejection: the parent that it lacks}
-    parents jsonb := '{}';
+    children uuid[];
+    parents jsonb[];
     ids uuid[];
-    child uuid;
     copies int;
 begin
     for misfit in select * from regent.misfits() loop
@@ -147,16 +170,11 @@ begin
             ids := ids || rejection.id;
             rejection.id := gen_random_uuid();
         end loop;
-        if parent is not null then parents := parents || jsonb_build_object(rejection.case_id, parent); end if;
+        continue when parent is null;
+        children := children || rejection.case_id;
+        parents := parents || parent;
     end loop;
-    -- A child can come before its parent, so cases are joined at the end.
-    for child, parent in select * from jsonb_each(parents) loop
-        update regent.rejection set case_id = found_case from (
-            select case_id from regent.rejection
-            where table_name = parent ->> 'table' and rejected_row @> (parent -> 'row') and resolution is null and operation <> 'delete'
-            order by rejected_at desc limit 1
-        ) as of_parent (found_case) where case_id = child;
-    end loop;
+    perform regent.join_cases(children, parents);
     perform regent.send_rejection(r) from regent.rejection r where id = any (ids);
     perform regent.merge_new_rejections(ids);
 end $$;

@@ -72,6 +72,8 @@ create or replace function regent.check_rights() returns void language plpgsql a
 declare
     former jsonb;
 begin
+    -- Here, because the gate of 1.1.0 knows no other call.
+    perform regent.check_links();
     delete from regent.former_rights returning missing into former;
     if not found then return; end if;
     perform regent.refuse_table(relation, array_agg(hazard order by hazard)) from regent.missing_rights(regent.checked_tables())

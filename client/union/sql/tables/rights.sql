@@ -141,6 +141,7 @@ begin
         when 'replaced' then perform regent.keep_replaced(table_number, texts, (detail -> 'g')::int, detail -> 'v');
         when 'old delete' then perform regent.judge_replaced(table_number, detail);
         when 'late write' then perform regent.amend_rejection(table_number, texts, (detail -> 'g')::int);
+        when 'twins' then perform regent.note_twins(table_number, detail);
         when 'number' then perform regent.pass_number(table_number, detail ->> 0, (detail -> 1)::bigint);
         when 'missing' then perform regent.note_missing_rows(table_number, detail);
         when 'retract' then

@@ -165,7 +165,8 @@ begin
     tables := array(
         select regent.compare_table(regent.survey_table(relation, mode, rules, checked || (select regent.checked_tables())), options -> 'others')
         from regent.chosen_tables(options) order by array_position(chosen, relation));
-    refusals := array(select regent.option_refusals(options, chosen) union all select regent.readiness_refusals(options) where not is_dry) || regent.findings(tables, 'refusals');
+    refusals := array(select regent.option_refusals(options, chosen) union all select regent.readiness_refusals(options) where not is_dry
+        union all select hazard from regent.encoding_hazard() as hazard where hazard is not null and not exists (select from regent.shared)) || regent.findings(tables, 'refusals');
     refusals := refusals || array(
         select format('in %s: %s', key, refusal) from jsonb_each(options -> 'others'), jsonb_array_elements_text(value -> 'refusals') as refusal where refusal <> all (refusals));
     findings := regent.sharing_warnings(tables, checked, not options ? 'tables') || jsonb_build_object(

@@ -108,6 +108,21 @@ begin
             else ' || statement || ' end if;' end, fillings));
 end $$;
 
+-- Equal keys can have several spellings, such as 1.0 and 1.00. Within a generation, the lowest text stays.
+create or replace function regent.spelling_values(key regent.field[], merged regent.field[], fillings jsonb) returns jsonb
+language plpgsql stable as $$
+declare
+    spelled regent.field[] := array(select f from unnest(key) as f where base_type not in ('smallint', 'integer', 'bigint', 'uuid'));
+begin
+    return jsonb_build_object('values_differ', regent.differ('merged', 'present', spelled || merged),
+        'spelling', case when cardinality(spelled) > 0 then format(e'\n            if %s and row(%s)::text collate "C" < row(%s)::text then %s end if;',
+            regent.differ('incoming', 'merged', spelled), regent.list(spelled, 'incoming.@column'), regent.list(spelled, 'merged.@column'),
+            regent.list(spelled, 'merged.@column := incoming.@column;', ' ')) end,
+        'respelling', case when cardinality(spelled) > 0 then format(e'\n            if %s then update %s t set %s where %s; end if;',
+            regent.differ('merged', 'present', spelled), fillings ->> 'table', regent.list(spelled, '@column = merged.@column'),
+            fillings ->> 'row_of_incoming') end);
+end $$;
+
 create or replace function regent.rule_values(shared regent.shared, fields regent.field[]) returns jsonb language plpgsql stable as $$
 begin
     return jsonb_build_object(
@@ -160,8 +175,13 @@ begin
     elsif shared.is_keyless then
         return fillings || regent.keyless_values(fields) || regent.stored_layout(shared, fields, fillings);
     end if;
-    return fillings || regent.stored_layout(shared, fields, fillings) || regent.update_values(merged, fillings) || jsonb_build_object(
-        'values_differ', regent.differ('merged', 'present', merged),
+    return fillings || regent.stored_layout(shared, fields, fillings) || regent.update_values(merged, fillings)
+        || regent.spelling_values(key, merged, fillings) || jsonb_build_object(
+        'names', regent.list(fields, '@name'),
+        'small_texts', format('jsonb_object(array[%s], array[%s])', regent.list(fields, '@name'), (
+            select string_agg(format(case when rule like 'lww%' then 'case when pg_column_size(%s) <= 2000 then %s end' else '%2$s' end,
+                regent.list(array[f], 'present.@column'), regent.listed_texts(array[f], 'present.@column')), ', ')
+            from unnest(fields) as f)),
         'scan', regent.fill('select {{key_of_row}} as key, {{content}} as content,
             (select regent.version(s.generation, s.vector, s.deleted, {{live_stamps}}) from regent.shadow_{{n}} s where {{shadow_of_row}}) as version,
             case when upto is not null then record_gt(row({{row_key}}), row({{upto}})) end as is_beyond from {{table}} t', fillings));

@@ -1,5 +1,20 @@
 -- What the dry run of regent.share_all warns of. Only names can suggest how an application uses a table.
 
+-- Whether the text of some row is too large for a state. It reads the table, but few large values.
+create or replace function regent.has_oversized_row(relation regclass) returns boolean language plpgsql as $$
+begin
+    if not regent.owner_can_read(relation) or not exists (
+        select from pg_class where oid = any (regent.relations(relation)) and pg_relation_size(nullif(reltoastrelid, 0)) > 400000)
+    then
+        return false;
+    end if;
+    return regent.has_rows(relation, (
+        select concat(string_agg(format('coalesce(%s, 0)::bigint + ', format(case regent.base_type_of(atttypid)
+                when 'bytea' then '2::bigint * octet_length(t.%I)' when 'text' then 'octet_length(t.%I)'
+                else 'case when pg_column_size(t.%1$I) > 400000 then octet_length(concat(t.%1$I)) end' end, attname)), ''), '0 > 268000000')
+        from pg_attribute where attrelid = relation and attlen = -1 and not attisdropped and attgenerated = ''));
+end $$;
+
 -- `kind` completes a sentence that begins with the number of such findings.
 create or replace function regent.table_warnings(relation regclass, rules jsonb)
 returns table (kind text, subject text, warning text) language sql stable as $$
@@ -25,6 +40,8 @@ returns table (kind text, subject text, warning text) language sql stable as $$
             '. Locks are local, so each region would run every job: use --local, or run the workers in one region'),
         (columns @> '{path, depth, numchild}' or columns @> '{lft}' and columns && '{rgt, rght}',
             'may be a tree', 'may be trees', ' whose positions are computed from other rows, and those collide: use --owned'),
+        (regent.has_oversized_row(relation), 'has a row that is too large', 'have rows that are too large',
+            ' to be sent whole: its text exceeds 256 MB, as that of 128 MB of bytea does. Split such values, or use --local'),
         (regent.key_columns(relation) is null, 'has no key', 'have no key',
             ', so concurrent updates of one row leave two rows: add a primary key if rows are updated')
     ) as found (applies, of_one, of_many, advice) where applies

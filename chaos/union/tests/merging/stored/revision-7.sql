@@ -1,4 +1,4 @@
--- The common functions: fced17b0f1e68483cbdaa866a4928ccd
+-- The common functions: 297b339a3f95acc787d3c527c78972b1
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
@@ -179,6 +179,12 @@ begin
             shadow.deleted := regent.join_vectors(earlier.deleted, nullif(state -> 'x', 'null'));
             if not shadow.overwrites @> overwrites then shadow.overwrites := regent.join_vectors(shadow.overwrites, overwrites); end if;
             is_concurrent := shadow.vector <> earlier.vector and shadow.vector <> vector;
+            if false and is_concurrent then
+                if not earlier.vector ?| array(select jsonb_object_keys(vector)) then
+                    perform regent.note_1('twins', null, jsonb_build_array(state || jsonb_build_object('row', regent.to_texts_1(incoming)),
+                        jsonb_build_object('row', regent.to_texts_1(merged), 'v', earlier.vector, 'x', earlier.deleted, 't', earlier.stamps)));
+                end if;
+            end if;
             
             if stamps[1] <> shadow.stamps[1] then
                 if regent.region_of_stamp(least(shadow.stamps[1], stamps[1])) = regent.region() then
@@ -241,9 +247,9 @@ begin
         end if;
         is_alive := regent.is_alive(shadow.vector, shadow.deleted) and not (false and shadow.deleted is not null);
         if false and was_alive and not is_alive and generation = earlier.generation and regent.has_unseen_write(earlier.vector, shadow.deleted) then
-            losses := array[jsonb_build_object('kind', 'row_deleted', 'lost', regent.to_texts_1(present))];
+            losses := array[jsonb_build_object('kind', 'row_deleted', 'lost', regent.last_texts_1(present, is_own => false))];
         end if;
-        shadow.last := case when is_lifted or not is_alive then regent.to_texts_1(merged) end;
+        shadow.last := case when not is_alive then regent.last_texts_1(merged, is_own => false) when is_lifted then regent.to_texts_1(merged) end;
         is_changed := not has_row or record_image_ne(row(merged."a", merged."b", merged."high", merged."is_open", merged."low", merged."name", merged."options", merged."parent", merged."stock", merged."tags"), row(present."a", present."b", present."high", present."is_open", present."low", present."name", present."options", present."parent", present."stock", present."tags"));
         if has_row = is_alive and record_image_eq(shadow, earlier) and not (is_alive and is_changed) then return 'known'; end if;
 
@@ -332,6 +338,25 @@ AS $function$
 begin
     return query select jsonb_object(array['id']::text[], array[t."id"::text collate "default"]::text[]) from public.item t
         union all select jsonb_object(array['id'], array[s.k1::text collate "default"]) from regent.shadow_1 s where s.last is not null;
+end $function$
+
+CREATE OR REPLACE FUNCTION regent.last_texts_1(present item, is_own boolean)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ STABLE
+AS $function$
+begin
+    -- No smaller row expands that much.
+    if pg_column_size(present) < 400000 then return regent.to_texts_1(present); end if;
+    begin
+        return regent.to_texts_1(present);
+    exception when program_limit_exceeded or internal_error then
+        if not false or is_own and exists (select from pg_constraint where confrelid = 'public.item'::regclass) then
+            raise program_limit_exceeded using message = 'this row is too large for a shared table: its text exceeds 256 MB',
+                hint = 'Give its large columns a null or an empty value, and delete it then.';
+        end if;
+        return jsonb_strip_nulls(jsonb_object(array['id', 'a', 'b', 'high', 'is_open', 'low', 'name', 'options', 'parent', 'stock', 'tags'], array[present."id"::text collate "default", case when pg_column_size(present."a") <= 2000 then present."a"::text collate "default" end, case when pg_column_size(present."b") <= 2000 then present."b"::text collate "default" end, present."high"::text collate "default", present."is_open"::text collate "default", present."low"::text collate "default", case when pg_column_size(present."name") <= 2000 then present."name"::text collate "default" end, present."options"::text collate "default", case when pg_column_size(present."parent") <= 2000 then present."parent"::text collate "default" end, present."stock"::text collate "default", present."tags"::text collate "default"]));
+    end;
 end $function$
 
 CREATE OR REPLACE FUNCTION regent.layout_1()
@@ -631,13 +656,14 @@ begin
         end if;
         shadow.stamps := regent.padded(shadow.stamps, '{1,1,1}');
         former_stamps := shadow.stamps;
-        if kind = 'remove' and false then
+        if kind in ('delete', 'remove') then texts := regent.last_texts_1(changed, is_own => true); end if;
+        if kind = 'remove' and false and texts ?& array['id', 'a', 'b', 'high', 'is_open', 'low', 'name', 'options', 'parent', 'stock', 'tags'] then
             shadow.counted := coalesce(shadow.counted, '{}')
                 || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted, 'place', pg_current_wal_insert_lsn() - '0/0');
         end if;
         if kind in ('delete', 'remove') then
             shadow.deleted := shadow.vector;
-            shadow.last := regent.to_texts_1(changed);
+            shadow.last := texts;
         else
             event := coalesce((shadow.vector ->> writer)::bigint, 0) + 1;
             shadow.vector := shadow.vector || jsonb_build_object(writer, event);
@@ -673,7 +699,7 @@ begin
     stamps := shadow.stamps;
     
     if pg_column_size(changed."name") > 2000 and kind = 'update' and not is_new and not (record_image_ne(row(changed."name"), row(former."name"))) then changed."name" := null; stamps[2] := null; end if;
-    texts := regent.to_texts_1(changed);
+    texts := coalesce(texts, regent.to_texts_1(changed));
     perform regent.send_1(jsonb_build_object(
         'row', texts, 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
         'o', shadow.overwrites) || case when successor is null then '{}' else jsonb_build_object('to', successor) end
