@@ -2,7 +2,7 @@
 //!
 //! Each SQL file of a directory runs, statement by statement, at home and on a plain server. The plain server skips
 //! what home may refuse, so both keep the same objects, and one refusal excuses no later error. Roles belong to a whole
-//! server, so here each region has its own.
+//! server, so here each region has its own. `refusals.json` has the refusals that each known file gets.
 
 mod dump;
 mod psql;
@@ -12,12 +12,21 @@ use crate::server::Server;
 use dump::Dump;
 use psql::Psql;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tokio_postgres::Client;
 
 /// PostgreSQL's regression files expect this name.
 const DATABASE: &str = "regression";
+/// Each differs from what the union's own sessions use.
+const SETTINGS: [&str; 5] = [
+    "timezone = 'Pacific/Chatham'",
+    "datestyle = 'sql, mdy'",
+    "intervalstyle = postgres_verbose",
+    "extra_float_digits = -2",
+    "bytea_output = escape",
+];
 const HOME: u8 = 1;
 const OTHER: u8 = 2;
 /// The regions are compared after this many statements, and before a `DROP` removes the evidence.
@@ -47,7 +56,8 @@ struct Outcome {
     statements: usize,
     /// Statements that fail on both servers.
     errors: usize,
-    refusals: usize,
+    /// How many statements each phrase of the manual has excused.
+    refusals: BTreeMap<String, usize>,
     changes: usize,
     comparisons: usize,
     faults: Vec<String>,
@@ -107,9 +117,10 @@ impl Oracle<'_> {
     async fn step(&mut self, statement: String, home: &mut Psql, plain: &mut Psql) {
         self.outcome.statements += 1;
         match home.run() {
-            Err(error) if self.is_permitted(&error) => {
+            Err(error) if self.excuse(&error).is_some() => {
                 println!("refused: {}", headline(&error));
-                self.outcome.refusals += 1;
+                let phrase = self.excuse(&error).unwrap();
+                *self.outcome.refusals.entry(phrase).or_default() += 1;
                 plain.skip();
             }
             Err(error) => match plain.run() {
@@ -140,8 +151,8 @@ impl Oracle<'_> {
         }
     }
 
-    fn is_permitted(&self, error: &str) -> bool {
-        self.permitted.iter().any(|part| headline(error).contains(part))
+    fn excuse(&self, error: &str) -> Option<String> {
+        self.permitted.iter().find(|part| headline(error).contains(*part)).cloned()
     }
 
     fn is_comparison_due(&self, next: &str) -> bool {
@@ -224,7 +235,11 @@ async fn judge(file: &Path) -> Option<Outcome> {
     let start = Instant::now();
     let [home, other, plain] = [Server::start().await?, Server::start().await?, Server::start().await?];
     for server in [&home, &other, &plain] {
-        server.connect("postgres").await.batch_execute(&format!("create database {DATABASE}")).await.unwrap();
+        let client = server.connect("postgres").await;
+        client.batch_execute(&format!("create database {DATABASE}")).await.unwrap();
+        for setting in SETTINGS {
+            client.batch_execute(&format!("alter database {DATABASE} set {setting}")).await.unwrap();
+        }
     }
     let servers = [&home, &other];
     let mut regions = Regions::on_servers(&servers, DATABASE).await;
@@ -241,9 +256,15 @@ async fn judge(file: &Path) -> Option<Outcome> {
     let first_version = oracle.schema_version(OTHER).await;
     oracle.play(Psql::start(&home, file), Psql::start(&plain, file)).await;
     oracle.outcome.changes = oracle.schema_version(OTHER).await - first_version;
+    let pinned: BTreeMap<String, BTreeMap<String, usize>> =
+        serde_json::from_str(&crate::cases::read("oracle/refusals.json")).unwrap();
+    let expected = pinned.get(file.file_name().unwrap().to_str().unwrap());
+    if let Some(expected) = expected.filter(|expected| **expected != oracle.outcome.refusals) {
+        oracle.fault(format!("its refusals are not those of refusals.json: {expected:?}"));
+    }
     let Outcome { statements, errors, refusals, changes, comparisons, faults } = &oracle.outcome;
     println!(
-        "== {}: {statements} statements, {errors} fail everywhere, {refusals} refusals, {changes} replicated changes, \
+        "== {}: {statements} statements, {errors} fail everywhere, refusals {refusals:?}, {changes} replicated changes, \
          {comparisons} comparisons, {} faults, {:.0?}",
         file.file_name().unwrap().display(),
         faults.len(),
@@ -284,8 +305,9 @@ async fn each_kind_of_fault_is_noticed() {
         "only home refuses create schema regent",
         "only home accepts select regent.region()",
         "stalled: ",
+        "its refusals are not those",
     ] {
         assert!(outcome.faults.iter().any(|fault| fault.starts_with(expected)), "not noticed: {expected}");
     }
-    assert_eq!((outcome.refusals, outcome.errors), (1, 1));
+    assert_eq!((outcome.refusals.into_values().sum(), outcome.errors), (1_usize, 1));
 }
