@@ -3,8 +3,8 @@
  *
  * The union's sessions fix the time zone and the formats, because rows travel as
  * text.  But checks, generated columns and indexes must give what they gave where
- * the row was written.  So each write to a table of the application gets back the
- * values with which the session began.
+ * the row was written, and so must the triggers that check keys.  So each write to a
+ * table of the application gets back the values with which the session began.
  */
 #include "postgres.h"
 
@@ -22,6 +22,7 @@
 static const char *const FIXED[] = {"timezone", "datestyle", "intervalstyle", "extra_float_digits", "bytea_output", "lc_monetary"};
 
 static ExecutorRun_hook_type next_run = NULL;
+static ExecutorFinish_hook_type next_finish = NULL;
 
 int
 use_database_settings(void)
@@ -38,14 +39,14 @@ use_database_settings(void)
 	return level;
 }
 
-/* A replay has the settings of its statement.  A delete runs no expression. */
+/* A replay has the settings of its statement. */
 static bool
 writes_for_union(PlannedStmt *statement)
 {
 	Oid			table;
 
-	if (!is_called_by_union() || SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA || is_replaying() ||
-		(statement->commandType != CMD_INSERT && statement->commandType != CMD_UPDATE))
+	if (statement->resultRelations == NIL || !is_called_by_union() ||
+		SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA || is_replaying() || statement->commandType == CMD_SELECT)
 		return false;
 	table = rt_fetch(linitial_int(statement->resultRelations), statement->rtable)->relid;
 	return table >= FirstNormalObjectId && !is_union_schema(get_rel_namespace(table));
@@ -59,7 +60,7 @@ run_write(QueryDesc *query, ScanDirection direction, uint64 count
 #endif
 )
 {
-	int			level = query->plannedstmt->resultRelations != NIL && writes_for_union(query->plannedstmt) ? use_database_settings() : 0;
+	int			level = writes_for_union(query->plannedstmt) ? use_database_settings() : 0;
 
 	next_run(query, direction, count
 #if PG_VERSION_NUM < 180000
@@ -70,9 +71,21 @@ run_write(QueryDesc *query, ScanDirection direction, uint64 count
 		AtEOXact_GUC(true, level);
 }
 
+static void
+finish_write(QueryDesc *query)
+{
+	int			level = writes_for_union(query->plannedstmt) ? use_database_settings() : 0;
+
+	next_finish(query);
+	if (level > 0)
+		AtEOXact_GUC(true, level);
+}
+
 void
 expressions_hook(void)
 {
+	next_finish = ExecutorFinish_hook ? ExecutorFinish_hook : standard_ExecutorFinish;
+	ExecutorFinish_hook = finish_write;
 	next_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
 	ExecutorRun_hook = run_write;
 }

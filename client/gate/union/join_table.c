@@ -232,7 +232,10 @@ open_target(Layout *layout, Relation table, EState *executor)
 void
 close_target(Target *target)
 {
+	int			level = use_database_settings();
+
 	AfterTriggerEndQuery(target->executor);
+	AtEOXact_GUC(true, level);
 	ExecResetTupleTable(target->executor->es_tupleTable, false);
 	if (target->writing->routing)
 		ExecCleanupTupleRouting(target->writing->statement, target->writing->routing);

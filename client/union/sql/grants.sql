@@ -6,7 +6,7 @@ create or replace function regent.open_functions() returns name[] language sql i
         -- For applications.
         'token', 'await', 'nextval', 'setval',
         -- For a table's functions, which run as its owner. Only the first two use a superuser's rights.
-        'home_region', 'write_span', 'admit_write', 'region', 'region_of', 'timeline', 'writer', 'is_own', 'padded', 'version',
+        'home_region', 'write_span', 'admit_write', 'region', 'region_of', 'timeline', 'writer', 'is_own', 'padded', 'version', 'fixed_text',
         -- rules.sql, losses.sql and partial/states.sql, which compute from their arguments.
         'writers', 'join_vectors', 'is_alive', 'stamp', 'clock', 'mark', 'region_of_stamp', 'write_counter', 'total',
         'join_counters', 'join_sets', 'write_set', 'elements', 'newest_entry', 'write_map', 'object',

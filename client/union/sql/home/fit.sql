@@ -137,9 +137,10 @@ begin
 end $$;
 
 -- Writes the misfits that fit only together: cycles of foreign keys, exchanged values, and several states of one row.
+-- A single one comes here too, so that regent.with_stored_values sees the error of its domain.
 create or replace function regent.fit_together() returns void language plpgsql as $$
 begin
-    if not exists (select from regent.waiting where reason = 'misfit' offset 1) then return; end if;
+    if not exists (select from regent.waiting where reason = 'misfit') then return; end if;
     -- An existing row has the first claim to a value.
     perform regent.fit_rows(array(
         select jsonb_build_array(table_number, key, regent.merged_state(table_number, key, states), former)

@@ -53,6 +53,13 @@ begin
     return format('found := %s(%s);', name, variable);
 end $$;
 
+-- The checks run under the settings of the database, but their errors name rows as states do.
+create or replace function regent.fixed_text(value anyelement) returns text language plpgsql stable set timezone = 'UTC' set datestyle = iso
+set intervalstyle = postgres set extra_float_digits = 3 set bytea_output = hex set lc_monetary = 'C' as $$
+begin
+    return value::text;
+end $$;
+
 -- Statements that raise an error if the row `new` has got a parent that is not here. The detail names that parent.
 create or replace function regent.parent_check(shared regent.shared, reference pg_constraint) returns text language sql as $$
     select format($sql$
@@ -64,7 +71,7 @@ create or replace function regent.parent_check(shared regent.shared, reference p
         regent.probe(shared, reference.confrelid, 'new', format('from %s p where %s for key share', regent.rows_of(reference.confrelid), regent.refers(reference, 'new', 'p'))),
         format('foreign key %I finds no row in %s', reference.conname, regent.full_name(reference.confrelid)),
         regent.full_name(regent.root(reference.confrelid)),
-        (select string_agg(format('%L, new.%I::text', regent.column_name(reference.confrelid, parent), regent.column_name(reference.conrelid, child)), ', ')
+        (select string_agg(format('%L, regent.fixed_text(new.%I)', regent.column_name(reference.confrelid, parent), regent.column_name(reference.conrelid, child)), ', ')
             from unnest(reference.conkey, reference.confkey) as part (child, parent)),
         'and (select ' || pg_get_partition_constraintdef(reference.conrelid) || ' from (select new.*) as c)',
         case reference.confmatchtype when 'f' then cardinality(reference.conkey) else 1 end,
@@ -150,13 +157,15 @@ begin
 end $$;
 
 -- Checks a row that was written with deferred keys. `former` is what regent.lock_row had returned before.
-create or replace function regent.check_keys(table_number int, key jsonb, former text) returns void language plpgsql as $$
+create or replace function regent.check_keys(table_number int, key jsonb, former text) returns void language plpgsql set timezone = 'UTC' as $$
 declare
     shared regent.shared := (select s from regent.shared s where number = table_number);
     query text := format('select null::jsonb from regent.check_keys_%1$s(($1 ->> 0)::%2$s, ($1 ->> 1)::%2$s)',
         table_number, regent.reading(shared.name));
     rows jsonb := jsonb_build_array(former, regent.lock_row(table_number, key));
 begin
+    -- A key can compare a timestamptz with a date.
+    set local timezone to default;
     if shared.policy is null then
         perform regent.make_key_checks(table_number, is_for_restore => true), regent.grant_rights(table_number);
     end if;
