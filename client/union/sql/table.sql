@@ -15,17 +15,24 @@ end {{quote}};
 
 -- The texts for a tombstone. A row that is too large for them leaves its large values out, unless it may have to come back.
 create or replace function regent.last_texts_{{n}}(present {{table}}, is_own boolean) returns jsonb language plpgsql stable as {{quote}}
+declare
+    texts jsonb;
 begin
     -- No smaller row expands that much.
     if pg_column_size(present) < 400000 then return regent.to_texts_{{n}}(present); end if;
     begin
         return regent.to_texts_{{n}}(present);
     exception when program_limit_exceeded or internal_error then
-        if not {{deletes_win}} or is_own and exists (select from pg_constraint where confrelid = {{table_name}}::regclass) then
+        texts := jsonb_strip_nulls({{small_texts}});
+        -- A domain may refuse the null in place of its value.
+        if not {{deletes_win}} or is_own and (exists (select from pg_constraint where confrelid = {{table_name}}::regclass) or exists (
+            select from pg_attribute a join pg_type t on t.oid = a.atttypid
+            where a.attrelid = {{table_name}}::regclass and a.attlen = -1 and t.typtype = 'd' and not texts ? a.attname))
+        then
             raise program_limit_exceeded using message = 'this row is too large for a shared table: its text exceeds 256 MB',
                 hint = 'Give its large columns a null or an empty value, and delete it then.';
         end if;
-        return jsonb_strip_nulls({{small_texts}});
+        return texts;
     end;
 end {{quote}};
 

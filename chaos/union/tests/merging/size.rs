@@ -7,7 +7,8 @@ const ROWS: u32 = 40;
 
 const COLUMNS: &str = "id int primary key, place int not null, parent int";
 /// What follows the columns.
-const TABLES: [(&str, &str); 7] = [
+const TABLES: [(&str, &str); 8] = [
+    ("collation", "); create unique index on item ((place::text) collate \"POSIX\")"),
     ("unique", ", unique (place))"),
     ("deferred", ", unique (place) deferrable initially deferred)"),
     ("expression", "); create unique index on item (abs(place)) where place <> 0"),

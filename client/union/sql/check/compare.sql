@@ -86,7 +86,7 @@ declare
     question jsonb := regent.first_question() || jsonb_build_object('shape', jsonb_path_query_first(answers, '$.*.shape')) || (round -> 'question');
 begin
     if exists (select from jsonb_each(answers) where value -> 'shape' <> question -> 'shape') then
-        raise exception 'a schema change of table % is under way', question ->> 'table'
+        raise exception 'a schema change of table % is under way, or an upgrade of the agents', question ->> 'table'
             using errcode = 'object_not_in_prerequisite_state', hint = 'Check again after `regent union status --wait`.';
     end if;
     question := case question ->> 'step'

@@ -102,7 +102,7 @@ begin
     if step = 'prepare' and has_row then
         is_replaced := case when shared.is_keyless then regent.recount(shared.number, key) else regent.is_tombstone(state, shared.policy) end;
         -- No state has these, so each region computes them again.
-        perform regent.as_owner(shared.name::regclass, format('update %s t set %s where %s returning null::jsonb',
+        perform regent.as_application(shared.name::regclass, format('update %s t set %s where %s returning null::jsonb',
             shared.name, string_agg(format('%I = default', name), ', '), regent.has_given_key(shared)), key)
         from unnest(regent.generated_columns(shared)) as name having count(*) > 0 and not shared.is_keyless;
     end if;

@@ -174,14 +174,19 @@ $$;
 
 create or replace function regent.count_hazards(are_links boolean) returns jsonb language plpgsql stable as $$
 begin
-    return (select coalesce(jsonb_object_agg(number, cardinality(regent.links(hazards, are_links))), '{}') from regent.shared where hazards <> '{}');
+    return (
+        select coalesce(jsonb_object_agg(key, total), '{}') from regent.shared, regent.links(hazards, are_links) as present, lateral (values
+            (number::text, cardinality(present)),
+            -- Earlier releases have shared these types, so a table keeps them when it gets a new number.
+            (name, (select count(*) from unnest(present) as hazard where hazard ~ 'whose text loses'))) as counts (key, total)
+        where hazards <> '{}');
 end $$;
 
 -- A new name changes the text of a hazard, but not their number.
 create or replace function regent.check_hazards(former jsonb, are_links boolean) returns void language plpgsql as $$
 begin
     perform regent.refuse_table(name::regclass, present) from regent.shared, regent.links(hazards, are_links) as present
-    where hazards <> '{}' and cardinality(present) > regent.number_in(former, number::text);
+    where hazards <> '{}' and cardinality(present) > greatest(regent.number_in(former, number::text), regent.number_in(former, name));
 end $$;
 
 create or replace function regent.check_links() returns void language plpgsql as $$

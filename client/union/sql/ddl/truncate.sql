@@ -13,7 +13,10 @@ declare
     source text := (
         select case when has_table_privilege(regent.owner_of(root), oid, 'select') and has_schema_privilege(regent.owner_of(root), relnamespace, 'usage')
             then format('%s t', relation)
-            else format('%s t where t.tableoid = any (%L::oid[]) and %s', root, regent.relations(relation)::oid[], coalesce(pg_get_partition_constraintdef(oid), 'true')) end
+            else format('%s t where t.tableoid = any (%L::oid[]) and %s', root, regent.relations(relation)::oid[], coalesce((
+                -- It only spares the other partitions. An expression might depend on a setting.
+                select pg_get_partition_constraintdef(relation) where not exists (
+                    select from pg_partitioned_table where partrelid = any (regent.relations(root)) and partexprs is not null)), 'true')) end
         from pg_class where oid = relation);
 begin
     perform regent.as_owner(root, format('select to_jsonb(count(regent.write_%s(%s))) from %s', table_number, arguments, source));

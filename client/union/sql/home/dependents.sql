@@ -15,17 +15,19 @@ create or replace function regent.rival_query(shared regent.shared, index pg_ind
             from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum) and attgenerated <> ''
             where attrelid = index.indrelid and attnum > 0 and not attisdropped),
         shared.number, coalesce(pg_get_expr(index.indpred, index.indrelid), 'true'), regent.full_name(index.indrelid),
-        string_agg(format('(%s) %s "regent wanted".part_%s', part, coalesce(
+        string_agg(format('(%s)%s %s "regent wanted".part_%s', part, (
+            select format(' collate %s.%I', collnamespace::regnamespace, collname) from pg_collation where oid = index.indcollation[place - 1]), coalesce(
             (select regent.operator(conexclop[place]) from pg_constraint where conindid = index.indexrelid and contype = 'x'),
             regent.index_operator(index.indexrelid, place, 3)), place), ' and '))
     from generate_series(1, index.indnkeyatts) as place, pg_get_indexdef(index.indexrelid, place, false) as part
 $$;
 
--- The waiter wants a value that the row of the holder has now. `candidates` are the moves that may still fit.
-create or replace function regent.value_dependencies(shared regent.shared, places jsonb, candidates jsonb)
+-- The waiter wants a value that the row of the holder has now. `candidates` are arrays of the moves that may still fit.
+create or replace function regent.value_dependencies(shared regent.shared, places jsonb, candidates jsonb[])
 returns table (holder int, waiter int) language plpgsql as $$
 declare
     index pg_index;
+    query text;
 begin
     for index in
         select i.* from pg_index i join pg_class c on c.oid = indexrelid
@@ -33,8 +35,12 @@ begin
             and indisvalid and not indisprimary and not shared.rules -> 'first_claims' ? relname
     loop
         begin
-            return query select (places -> (rival ->> 1))::int, (rival -> 0)::int
-                from regent.as_owner(shared.name::regclass, regent.rival_query(shared, index), candidates) as rival;
+            query := regent.rival_query(shared, index);
+            return query select (places -> (rival ->> 1))::int, (rival -> 0)::int from unnest(candidates) as some_moves, lateral (
+                select * from regent.as_owner(shared.name::regclass, query, some_moves) where num_nonnulls(index.indexprs, index.indpred) = 0
+                union all
+                select * from regent.as_application(shared.name::regclass, query, some_moves) where num_nonnulls(index.indexprs, index.indpred) > 0
+            ) as rivals (rival);
         exception when syntax_error_or_access_rule_violation or data_exception or integrity_constraint_violation or plpgsql_error then
             null; -- the index names the whole row, or its partition has another owner
         end;
@@ -69,23 +75,31 @@ $$;
 -- {place of an entry: the places of those that need it}
 create or replace function regent.dependencies(entries jsonb[], is_out boolean[]) returns jsonb language plpgsql as $$
 declare
-    moves jsonb[] := array(
+    moves jsonb[];
+begin
+    moves := array(
         select jsonb_build_object('place', place, 'table', number, 'key', entry -> 1,
             'before', case when entry ->> 3 is not null then regent.row_state(number, entry -> 1) -> 'row' end,
             'after', case when not regent.is_tombstone(entry -> 2, policy) then entry -> 2 -> 'row' end)
         from unnest(entries) with ordinality as e (entry, place) join regent.shared on number = (entry -> 0)::int where not is_keyless);
-begin
     return (
         select jsonb_object_agg(holder, waiters) from (
             select holder, array_agg(waiter) as waiters from (
                 select * from regent.key_dependencies(moves)
                 union all
                 select needed.* from (
-                    select (move -> 'table')::int as number, jsonb_object_agg(move ->> 'key', move -> 'place') as places,
-                        jsonb_agg(move) filter (where move -> 'after' <> 'null' and not is_out[(move -> 'place')::int]) as candidates
+                    select (move -> 'table')::int as number, jsonb_object_agg(move ->> 'key', move -> 'place') as places
                     from unnest(moves) as move group by 1
-                ) as tables join regent.shared s using (number), regent.value_dependencies(s, places, candidates) as needed
+                ) as tables join regent.shared s using (number), regent.value_dependencies(s, places, array(
+                    -- In parts, because a jsonb has at most 256 MB.
+                    select jsonb_agg(wanted) from (
+                        select wanted, sum(pg_column_size(wanted)) over (rows unbounded preceding) as bytes
+                        from unnest(moves) as move, jsonb_delete(move, 'before') as wanted
+                        where (move -> 'table')::int = number and move -> 'after' <> 'null' and not is_out[(move -> 'place')::int]
+                    ) as sized group by bytes / 16000000)) as needed
             ) as pairs where holder is not null group by holder) as grouped);
+exception when program_limit_exceeded then
+    return null;
 end $$;
 
 -- The entries without the offenders, and without all that need one of them.

@@ -139,12 +139,18 @@ end $$;
 -- Writes the misfits that fit only together: cycles of foreign keys, exchanged values, and several states of one row.
 -- A single one comes here too, so that regent.with_stored_values sees the error of its domain.
 create or replace function regent.fit_together() returns void language plpgsql as $$
+declare
+    twins jsonb[];
 begin
     if not exists (select from regent.waiting where reason = 'misfit') then return; end if;
+    twins := array(select regent.waiting_twins() where regent.is_home());
     -- An existing row has the first claim to a value.
     perform regent.fit_rows(array(
         select jsonb_build_array(table_number, key, regent.merged_state(table_number, key, states), former)
         from regent.misfits() with ordinality, regent.lock_row(table_number, key) as former order by former is null, ordinality));
+    -- A merged state has hidden them from the join.
+    perform regent.note_twins((pair -> 0)::int, pair -> 2) from unnest(twins) as pair
+    where regent.row_state((pair -> 0)::int, pair -> 1) -> 'v' <> pair -> 2 -> 1 -> 'v';
 end $$;
 
 create or replace function regent.fit_or_reject() returns void language plpgsql as $$

@@ -26,3 +26,10 @@ begin
     from regent.shared s, lateral (values (twins -> 0, twins -> 1), (twins -> 1, twins -> 0)) as pair (own, other)
     where case when number = $1 and regent.is_home() and regent.gives_way(s, own, other) then regent.has_numbered_key(s) end;
 end $$;
+
+-- [table, key, [state, present state]] for each misfit that is the twin of a present row.
+create or replace function regent.waiting_twins() returns setof jsonb language sql as $$
+    select jsonb_build_array(table_number, key, jsonb_build_array(state, present))
+    from regent.misfits() join regent.shared on number = table_number and not is_keyless, regent.row_state(table_number, key) as own (present), unnest(states) as state
+    where present -> 'g' = state -> 'g' and not present -> 'v' ?| array(select jsonb_object_keys(state -> 'v'))
+$$;

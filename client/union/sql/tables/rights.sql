@@ -29,6 +29,18 @@ begin
     end if;
 end $$;
 
+-- The same for a query that runs the table's expressions, which see the settings of the database.
+create or replace function regent.as_application(relation regclass, query text, argument jsonb) returns setof jsonb language plpgsql
+set timezone = 'UTC' set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set bytea_output = hex as $$
+begin
+    set local timezone to default;
+    set local datestyle to default;
+    set local intervalstyle to default;
+    set local extra_float_digits to default;
+    set local bytea_output to default;
+    return query select * from regent.as_owner(relation, query, argument);
+end $$;
+
 create or replace function regent.has_rows(relation regclass, condition text default 'true') returns boolean language sql as $$
     select regent.as_owner(relation, format('select to_jsonb(exists (select from %s t where %s))', regent.full_name(relation), condition))::boolean
 $$;
