@@ -60,6 +60,25 @@ begin
     return value::text;
 end $$;
 
+-- A NOT VALID key lets an old orphan get another primary key, which arrives as a delete and an insert. So a transaction notes
+-- the references of the orphans that it removes. This is an expression for such a note.
+create or replace function regent.orphan_mark(reference pg_constraint, variable text) returns text language sql stable as $$
+    select format('left(md5(%L || regent.fixed_text(row(%s))), 16)', regent.full_name(reference.conrelid) || ' ' || reference.conname,
+        regent.fields(variable, reference.conrelid, reference.conkey))
+$$;
+
+create or replace function regent.orphan_check(shared regent.shared, reference pg_constraint) returns text language sql as $$
+    select format($sql$
+    if num_nulls(%1$s) = 0 and record_image_ne(row(%1$s), row(%2$s)) then
+        %3$s
+        if not found then perform regent.note_%4$s('orphan', null, to_jsonb(%5$s)); end if;
+    end if;$sql$,
+        regent.fields('old', reference.conrelid, reference.conkey), regent.fields('new', reference.conrelid, reference.conkey),
+        regent.probe(shared, reference.confrelid, 'old', format('from %s p where %s', regent.rows_of(reference.confrelid), regent.refers(reference, 'old', 'p'))),
+        shared.number, regent.orphan_mark(reference, 'old'))
+    where not reference.convalidated
+$$;
+
 -- Statements that raise an error if the row `new` has got a parent that is not here. The detail names that parent.
 create or replace function regent.parent_check(shared regent.shared, reference pg_constraint) returns text language sql as $$
     select format($sql$
@@ -76,7 +95,8 @@ create or replace function regent.parent_check(shared regent.shared, reference p
         'and (select ' || pg_get_partition_constraintdef(reference.conrelid) || ' from (select new.*) as c)',
         case reference.confmatchtype when 'f' then cardinality(reference.conkey) else 1 end,
         case when not reference.convalidated
-            then ' and current_setting(''regent_union.admits_orphans'', true) is distinct from ''on''' end)
+            then format($sql$ and current_setting('regent_union.admits_orphans', true) is distinct from 'on'
+        and strpos(concat(current_setting('regent_union.removed_orphans', true)), %s) = 0$sql$, regent.orphan_mark(reference, 'new')) end)
 $$;
 
 -- The same if the row `old` has left children behind. Other regions let it go, because home will answer for the children.
@@ -129,7 +149,7 @@ declare
 begin
     if shared.policy is null and not is_for_restore then return; end if;
     select concat(string_agg(regent.child_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where confrelid = any (family)),
-        string_agg(regent.parent_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where conrelid = any (family)))
+        string_agg(concat(regent.parent_check(shared, k), regent.orphan_check(shared, k)), '' order by conname, conrelid::regclass::text) filter (where conrelid = any (family)))
     into checks from regent.foreign_keys_at(family) as k where conparentid = 0 and regent.is_enforced(k);
     numbers := regent.number_checks(shared);
     -- client/gate/union/join_table.c reads this comment, and skips the trigger for a write that changes none of these columns.

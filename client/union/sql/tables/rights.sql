@@ -154,6 +154,8 @@ begin
         when 'old delete' then perform regent.judge_replaced(table_number, detail);
         when 'late write' then perform regent.amend_rejection(table_number, texts, (detail -> 'g')::int);
         when 'twins' then perform regent.note_twins(table_number, detail);
+        when 'orphan' then
+            perform set_config('regent_union.removed_orphans', concat(current_setting('regent_union.removed_orphans', true), ' ', detail ->> 0), true);
         when 'number' then perform regent.pass_number(table_number, detail ->> 0, (detail -> 1)::bigint);
         when 'missing' then perform regent.note_missing_rows(table_number, detail);
         when 'retract' then

@@ -1,4 +1,4 @@
--- The common functions: 297b339a3f95acc787d3c527c78972b1
+-- The common functions: 6d308fd8f9a04f8ac53fb8380b411c3d
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
@@ -345,17 +345,24 @@ CREATE OR REPLACE FUNCTION regent.last_texts_1(present item, is_own boolean)
  LANGUAGE plpgsql
  STABLE
 AS $function$
+declare
+    texts jsonb;
 begin
     -- No smaller row expands that much.
     if pg_column_size(present) < 400000 then return regent.to_texts_1(present); end if;
     begin
         return regent.to_texts_1(present);
     exception when program_limit_exceeded or internal_error then
-        if not false or is_own and exists (select from pg_constraint where confrelid = 'public.item'::regclass) then
+        texts := jsonb_strip_nulls(jsonb_object(array['id', 'a', 'b', 'high', 'is_open', 'low', 'name', 'options', 'parent', 'stock', 'tags'], array[present."id"::text collate "default", case when pg_column_size(present."a") <= 2000 then present."a"::text collate "default" end, case when pg_column_size(present."b") <= 2000 then present."b"::text collate "default" end, present."high"::text collate "default", present."is_open"::text collate "default", present."low"::text collate "default", case when pg_column_size(present."name") <= 2000 then present."name"::text collate "default" end, present."options"::text collate "default", case when pg_column_size(present."parent") <= 2000 then present."parent"::text collate "default" end, present."stock"::text collate "default", present."tags"::text collate "default"]));
+        -- A domain may refuse the null in place of its value.
+        if not false or is_own and (exists (select from pg_constraint where confrelid = 'public.item'::regclass) or exists (
+            select from pg_attribute a join pg_type t on t.oid = a.atttypid
+            where a.attrelid = 'public.item'::regclass and a.attlen = -1 and t.typtype = 'd' and not texts ? a.attname))
+        then
             raise program_limit_exceeded using message = 'this row is too large for a shared table: its text exceeds 256 MB',
                 hint = 'Give its large columns a null or an empty value, and delete it then.';
         end if;
-        return jsonb_strip_nulls(jsonb_object(array['id', 'a', 'b', 'high', 'is_open', 'low', 'name', 'options', 'parent', 'stock', 'tags'], array[present."id"::text collate "default", case when pg_column_size(present."a") <= 2000 then present."a"::text collate "default" end, case when pg_column_size(present."b") <= 2000 then present."b"::text collate "default" end, present."high"::text collate "default", present."is_open"::text collate "default", present."low"::text collate "default", case when pg_column_size(present."name") <= 2000 then present."name"::text collate "default" end, present."options"::text collate "default", case when pg_column_size(present."parent") <= 2000 then present."parent"::text collate "default" end, present."stock"::text collate "default", present."tags"::text collate "default"]));
+        return texts;
     end;
 end $function$
 
