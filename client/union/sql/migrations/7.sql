@@ -5,6 +5,6 @@ create table regent.former_links (transaction xid8 primary key default pg_curren
 create table regent.region_settings (region smallint primary key, settings jsonb not null);
 
 -- Each rejected child looks for its parent here, and would read all pending entries.
-alter index regent.rejection_rejected_row_idx set (fastupdate = off);
+alter index regent.rejection_rejected_row_idx set (fastupdate = false);
 
 drop function if exists regent.make_change(jsonb);
