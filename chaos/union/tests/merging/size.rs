@@ -164,13 +164,13 @@ async fn the_work_of_chains_grows_with_their_rows() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: deploy/test union"]
 async fn the_work_of_each_shape_grows_with_its_rows() {
     try_on_two_servers(|_| true).await;
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: deploy/test union"]
 async fn a_pass_for_each_row_is_noticed() {
     let Some(server) = Server::start().await else { return };
     let trial = Trial::all().find(|trial| trial.name() == "unique, shift, ascending, alone").unwrap();
