@@ -283,3 +283,48 @@ fn the_core_knows_no_clock_no_chance_and_no_hash_order() {
         assert!(hits.is_empty(), "{}", hits.join("\n"));
     }
 }
+
+/// Each line of the gate's C files, with the file's path under `client/gate`.
+fn gate_lines() -> Vec<(String, String)> {
+    let mut lines = Vec::new();
+    for part in ["", "fence/", "session/", "union/"] {
+        for entry in std::fs::read_dir(root().join("client/gate").join(part)).expect("a part").flatten() {
+            if entry.path().extension().is_some_and(|ending| ending == "c" || ending == "h") {
+                let name = format!("{part}{}", entry.file_name().display());
+                let text = std::fs::read_to_string(entry.path()).expect("a source file");
+                lines.extend(text.lines().map(|line| (name.clone(), line.to_owned())));
+            }
+        }
+    }
+    lines
+}
+
+/// A part reaches another one only through a header, and only in one direction.
+#[test]
+fn the_parts_of_the_gate_depend_on_the_fence_alone() {
+    for (file, line) in gate_lines() {
+        assert!(file.ends_with(".h") || !line.trim_start().starts_with("extern "), "{file}: {line}");
+        let Some(header) = line.strip_prefix("#include \"").and_then(|rest| rest.split('"').next()) else {
+            continue;
+        };
+        let allowed: &[&str] = match file.split('/').next() {
+            Some("regent_gate.c") => &["compat.h", "fence/fence.h", "session/session.h", "union/union.h"],
+            Some("fence") => &["../compat.h", "../gate_port.h"],
+            Some("session" | "union") => &["../compat.h", "../gate_port.h", "../fence/fence.h"],
+            Some("compat.c") => &["compat.h"],
+            _ => &[],
+        };
+        let beside = root().join("client/gate").join(&file).with_file_name(header);
+        let is_own = file.contains('/') && !header.contains('/');
+        let is_ours = beside.exists() || root().join("client/gate").join(header).exists();
+        assert!(!is_ours || is_own || allowed.contains(&header), "{file} must not include {header}");
+    }
+}
+
+#[test]
+fn only_compat_knows_the_versions_of_postgres() {
+    let words = ["PG_VERSION", "PG_MAJORVERSION", "SINCE_1", "BEFORE_1", "(struct config_"];
+    for (file, line) in gate_lines().iter().filter(|(file, _)| !file.starts_with("compat.")) {
+        assert!(!words.iter().any(|word| line.contains(word)), "{file}: move this into compat.h: {line}");
+    }
+}

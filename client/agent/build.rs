@@ -6,7 +6,7 @@ use std::{env, fs};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut paths = vec!["deploy/build-gate".to_owned(), "client/gate/Makefile".to_owned()];
-    for dir in ["client/gate", "client/gate/union"] {
+    for dir in ["client/gate", "client/gate/fence", "client/gate/session", "client/gate/union"] {
         for entry in fs::read_dir(Path::new("../..").join(dir))? {
             let path = format!("{dir}/{}", entry?.file_name().display());
             if [".c", ".h", ".sql", ".control"].iter().any(|end| path.ends_with(end)) {

@@ -1,16 +1,15 @@
 # Builds with PGXS, in place or elsewhere:
 #   make -C BUILD_DIR -f /path/to/client/gate/Makefile VPATH=/path/to/client/gate PG_CONFIG=...
 MODULE_big = regent_gate
-OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o promotion.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
-OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o answers.o reread.o wal_scan.o
-OBJS += refusals.o descriptions.o defaults.o leftovers.o handover.o lastval.o plans.o functions.o progress.o hidden.o
+# The parts beside the fence. A union needs PostgreSQL 15.
+PARTS = session $(if $(filter 13 14,$(MAJORVERSION)),,union)
 sources := $(dir $(firstword $(MAKEFILE_LIST)))
-UNION_OBJS := $(patsubst $(sources)%.c,%.o,$(sort $(wildcard $(sources)union/*.c)))
-OBJS += $(UNION_OBJS)
+PART_OBJS = $(patsubst $(sources)%.c,%.o,$(foreach part,fence $(PARTS),$(sort $(wildcard $(sources)$(part)/*.c))))
+OBJS = regent_gate.o compat.o $(PART_OBJS)
 EXTENSION = regent
 DATA = regent--1.0.sql
 PGFILEDESC = "regent_gate - no commit is acknowledged without a lease"
-PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare $(GATE_CFLAGS)
+PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare $(PARTS:%=-DWITH_%) $(GATE_CFLAGS)
 
 # Bitcode is for inlining SQL-callable functions into queries; there is one here, and it is not hot.
 override with_llvm = no
@@ -19,8 +18,9 @@ PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
-$(UNION_OBJS): | $(CURDIR)/union
-$(CURDIR)/union:
+directories = $(addprefix $(CURDIR)/,fence $(PARTS))
+$(PART_OBJS): | $(directories)
+$(directories):
 	mkdir -p $@
 
 # PGXS hands on what the server was compiled with, which may have been by a newer compiler than is here: warnings that this

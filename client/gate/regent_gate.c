@@ -1,148 +1,38 @@
 /*
- * regent_gate.c - no commit is acknowledged without a lease.
+ * regent_gate.c - installs the three parts of the gate.
  *
- * Regent's agent maps a 4 KiB file on tmpfs and writes into it until when this
- * server may acknowledge commits.  Every backend maps the same file and checks it
- * twice:
+ *	fence/		no commit is acknowledged without a lease
+ *	session/	what serves regent-proxy
+ *	union/		shared tables and schema changes, from PostgreSQL 15 on
  *
- * 1. Before a transaction with an xid writes its commit (or prepare) record.
- *    Without a lease it waits up to regent.commit_wait, then fails with 25006.
- *    Nothing has happened then.
- *
- * 2. After that record is flushed, and before the client is told.  A lease is
- *    needed, and the confirmation of every standby that the agent names.
- *    Otherwise the session waits as before, and then ends without an answer.
- *    The record is durable, so an error would be wrong, and an acknowledgement
- *    would be too late: only "outcome unknown" is true.
- *    Under a bound those standbys need not have this commit.  They must have
- *    everything that was acknowledged longer ago than the bound.
- *
- * The second check protects against stopped processes.  A backend may sleep for
- * an hour between the two checks.  Its commit is still acknowledged only if it
- * was durable before the end of a lease.
- *
- * The gate decides nothing and does not need a living agent: a lease ends by the
- * clock alone.  docs/internals/gate.md has the argument and the limits.
- *
- * This file has the settings, the shared memory, regent_gate() and the start;
- * gate.h lists the other files.
+ * The fence knows neither of the others, and they do not know each other.
+ * `make PARTS=` builds it alone.
  */
 #include "postgres.h"
 
-#include "access/htup_details.h"
 #include "fmgr.h"
-#include "funcapi.h"
 #include "miscadmin.h"
-#include "storage/ipc.h"
-#include "storage/lwlock.h"
-#include "storage/shmem.h"
-#include "utils/guc.h"
 
-#include "union/ddl.h"
-#include "union/fallbacks.h"
-#include "gate.h"
-#include "proxy.h"
+#include "compat.h"
+#include "fence/fence.h"
+#ifdef WITH_session
+#include "session/session.h"
+#endif
+#ifdef WITH_union
 #include "union/union.h"
-
-#if PG_VERSION_NUM < 130000
-#error "regent_gate needs PostgreSQL 13 or later"
 #endif
 
 PG_MODULE_MAGIC;
 
-static shmem_startup_hook_type prev_shmem_startup = NULL;
-#if PG_VERSION_NUM >= 150000
-static shmem_request_hook_type prev_shmem_request = NULL;
-#endif
-
 void		_PG_init(void);
 
-PG_FUNCTION_INFO_V1(regent_gate);
-
-/* ---------- counters: regent_gate() ---------- */
-
-Datum
-regent_gate(PG_FUNCTION_ARGS)
-{
-	TupleDesc	tupdesc;
-	Datum		values[6];
-	bool		nulls[6] = {false};
-	uint64		deadline;
-	uint64		now;
-
-	if (get_call_result_type(fcinfo, NULL, &tupdesc) != TYPEFUNC_COMPOSITE || tupdesc->natts != lengthof(values))
-		elog(ERROR, "regent_gate() must be declared with its %d columns", (int) lengthof(values));
-
-	refresh_mapping();
-	deadline = lease_deadline();
-	now = boottime_ns();
-
-	nulls[0] = !lease_is_mapped();
-	values[0] = Int64GetDatum((int64) lease_epoch());
-	values[1] = BoolGetDatum(now < deadline);
-	values[2] = Int64GetDatum(now < deadline ? (int64) ((deadline - now) / NS_PER_MS) : 0);
-	values[3] = Int64GetDatum((int64) pg_atomic_read_u64(&counters->waits));
-	values[4] = Int64GetDatum((int64) pg_atomic_read_u64(&counters->refused));
-	values[5] = Int64GetDatum((int64) pg_atomic_read_u64(&counters->severed));
-
-	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(tupdesc), values, nulls)));
-}
-
-/* ---------- start ---------- */
-
-static void
-request_shmem(void)
-{
-#if PG_VERSION_NUM >= 150000
-	if (prev_shmem_request)
-		prev_shmem_request();
-#endif
-	RequestAddinShmemSpace(add_size(MAXALIGN(sizeof(Counters)), MAXALIGN(bound_size())));
-	RequestAddinShmemSpace(callers_size());
-	RequestAddinShmemSpace(sessions_size());
-	RequestAddinShmemSpace(hidden_size());
-	RequestAddinShmemSpace(fallbacks_size());
-	RequestAddinShmemSpace(bells_size());
-	RequestNamedLWLockTranche("regent_gate", 1);
-}
-
-static void
-startup_shmem(void)
-{
-	bool		found;
-
-	if (prev_shmem_startup)
-		prev_shmem_startup();
-	LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-	counters = ShmemInitStruct("regent_gate", sizeof(Counters), &found);
-	if (!found)
-	{
-		pg_atomic_init_u64(&counters->waits, 0);
-		pg_atomic_init_u64(&counters->refused, 0);
-		pg_atomic_init_u64(&counters->severed, 0);
-		pg_atomic_init_u64(&counters->unleased_since, 0);
-	}
-	callers_startup();
-	sessions_startup();
-	hidden_startup();
-	fallbacks_startup();
-	bound_startup();
-	bells_startup();
-	LWLockRelease(AddinShmemInitLock);
-	if (!found)
-		commits_startup();
-}
-
-/* Backends run in the data directory, where the lease file must not be: so no relative path. */
-static bool
-check_lease_file(char **newval, void **extra, GucSource source)
-{
-	if ((*newval)[0] == '\0' || is_absolute_path(*newval))
-		return true;
-	GUC_check_errdetail("The path must be absolute.");
-	return false;
-}
-
+/*
+ * A hook that is installed later runs earlier, and around the others.  So a statement passes
+ *
+ *	the session, the fence's first check, the session again, the union, PostgreSQL
+ *
+ * and returns the same way.  The fence tells its listeners in the order of their installation.
+ */
 void
 _PG_init(void)
 {
@@ -152,71 +42,15 @@ _PG_init(void)
 				 errmsg("regent_gate must be loaded by shared_preload_libraries"),
 				 errhint("Add it there, and restart PostgreSQL.")));
 
-	DefineCustomStringVariable("regent.lease_file",
-							   "File on tmpfs in which Regent's agent writes how long commits may be acknowledged.",
-							   "While it is empty or the file is missing, every commit of a write is refused.",
-							   &lease_file, "", PGC_POSTMASTER, 0, check_lease_file, NULL, NULL);
-	DefineCustomIntVariable("regent.commit_wait",
-							"How long a commit waits for a lease before it is refused.",
-							"A switchover shorter than this only delays writes.",
-							&commit_wait_ms, 1000, 0, 3600 * 1000, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomBoolVariable("regent.gate_reads",
-							 "Answer reads, too, only under a lease.",
-							 NULL, &gate_reads, false, PGC_SUSET, 0, NULL, NULL, NULL);
-	DefineCustomBoolVariable("regent.test_commit",
-							 "The agent tests the disk with this transaction.",
-							 NULL, &is_test_commit, false, PGC_SUSET,
-							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
-	DefineCustomBoolVariable("regent.fill_wal_file",
-							 "The agent prepares a stop with this transaction.",
-							 NULL, &fills_wal_file, false, PGC_SUSET,
-							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
-	DefineCustomIntVariable("regent.expected_wal",
-							"How much WAL the agent expects from clients until the stop.",
-							NULL, &expected_wal_bytes, 0, 0, PG_INT32_MAX, PGC_SUSET,
-							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
-	ddl_hooks();
-	define_position();
-	define_progress();
-	define_tiers();
-	define_defaults();
-	define_settings();
-	define_handover();
-	define_sessions();
-	define_outcomes();
-	define_answers();
-	define_fallbacks();
-	union_hooks();
-	numbers_hooks();
-#if PG_VERSION_NUM >= 150000
-	MarkGUCPrefixReserved("regent");
-#else
-	EmitWarningsOnPlaceholders("regent");
+#ifdef WITH_union
+	install_union();
 #endif
-
-	look_for_origin();
-	look_for_restore();
-	settle_start();
-	assist_promotions();
-	DefineCustomBoolVariable("regent.restored",
-							 "This database was restored from a backup and is in no group: its commits need no lease.",
-							 NULL, &restored, restored, PGC_INTERNAL, 0, NULL, NULL, NULL);
-	if (IsPostmasterEnvironment && !IsUnderPostmaster && !restored && origin != ORIGIN_BESIDE_INSTANCE &&
-		lease_file[0] == '\0')
-		ereport(WARNING,
-				(errmsg("regent gate: regent.lease_file is empty: every commit of a write will be refused"),
-				 errhint("Set regent.lease_file to the file that Regent's agent writes, and restart.")));
-
-#if PG_VERSION_NUM >= 150000
-	prev_shmem_request = shmem_request_hook;
-	shmem_request_hook = request_shmem;
-#else
-	request_shmem();
+#ifdef WITH_session
+	install_session_behind_fence();
 #endif
-	prev_shmem_startup = shmem_startup_hook;
-	shmem_startup_hook = startup_shmem;
-	callers_hook();
-	look_hooks();
-	show_hooks();
-	find_settings_list();
+	install_fence();
+#ifdef WITH_session
+	install_session_before_fence();
+#endif
+	reserve_prefix("regent");
 }

@@ -23,6 +23,32 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 pub const LONG: Duration = Duration::from_secs(600);
 pub const COMMIT_WAIT: Duration = Duration::from_millis(400);
 const SHOWN_LOG_LINES: usize = 200;
+/// What assertions, sanitizers and PostgreSQL's own checks of memory and resources write to the log.
+const FAULTS: [&str; 7] = [
+    "TRAP: ",
+    "Sanitizer",
+    ": runtime error: ",
+    "detected write past chunk end",
+    "problem in alloc set",
+    "reference leak",
+    "resource was not closed",
+];
+
+/// `REGENT_TEST_SANITIZE` builds the gate with AddressSanitizer and UBSan.
+fn is_sanitized() -> bool {
+    std::env::var_os("REGENT_TEST_SANITIZE").is_some()
+}
+
+/// PostgreSQL itself is not built for them, so their runtime has to be loaded before it.
+fn load_sanitizers(command: &mut Command) {
+    static RUNTIME: OnceLock<String> = OnceLock::new();
+    let runtime = RUNTIME.get_or_init(|| run(Command::new("cc").arg("-print-file-name=libasan.so")));
+    // PostgreSQL frees nothing at its exit, and measures its stack by the addresses of variables.
+    let options =
+        "detect_leaks=0:detect_stack_use_after_return=0:abort_on_error=1:allocator_may_return_null=1";
+    command.env("LD_PRELOAD", runtime.trim()).env("ASAN_OPTIONS", options);
+    command.env("UBSAN_OPTIONS", "print_stacktrace=1:abort_on_error=1");
+}
 
 pub fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
@@ -52,7 +78,10 @@ pub fn server_user() -> Option<User> {
 }
 
 pub fn as_server_user(program: PathBuf) -> Command {
-    let mut command = Command::new(program);
+    let mut command = Command::new(&program);
+    if is_sanitized() && ["postgres", "pg_ctl", "pg_rewind"].iter().any(|name| program.ends_with(name)) {
+        load_sanitizers(&mut command);
+    }
     if let Some(user) = server_user() {
         command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
     }
@@ -85,21 +114,36 @@ pub enum Build {
     TellsAtOnce,
     /// Counts what standbys reported before a promotion.
     CountsOldReports,
+    /// Without the parts for the proxy and for unions.
+    FenceAlone,
 }
 
 pub fn library(build: Build) -> &'static Path {
-    static LIBRARIES: [OnceLock<PathBuf>; 4] = [const { OnceLock::new() }; 4];
+    static LIBRARIES: [OnceLock<PathBuf>; 5] = [const { OnceLock::new() }; 5];
     let (name, flags) = match build {
         Build::Real => ("gate", "-Werror"),
         Build::OneCheck => ("gate-one-check", "-DREGENT_GATE_MUTANT_ONE_CHECK"),
         Build::TellsAtOnce => ("gate-tells-at-once", "-DREGENT_GATE_MUTANT_SUBSCRIPTION"),
         Build::CountsOldReports => ("gate-counts-old-reports", "-DREGENT_GATE_MUTANT_OLD_REPORTS"),
+        Build::FenceAlone => ("gate-fence-alone", "-Werror"),
     };
     LIBRARIES[build as usize].get_or_init(|| {
         // Cargo gives CARGO_TARGET_TMPDIR to no library. Test programs are in TARGET/PROFILE/deps.
-        let dir = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tmp").join(name);
-        let script = root().join("deploy/build-gate");
-        run(Command::new(script).arg(&dir).env("GATE_CFLAGS", flags));
+        let mut dir = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tmp").join(name);
+        let mut flags = format!("{flags} -DREGENT_GATE_CHECKED");
+        if is_sanitized() {
+            dir.set_extension("sanitized");
+            flags += " -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer";
+        }
+        let mut script = Command::new(root().join("deploy/build-gate"));
+        // A mutant has only the parts that its test needs.
+        match build {
+            Build::FenceAlone | Build::OneCheck | Build::TellsAtOnce | Build::CountsOldReports => {
+                script.env("GATE_PARTS", "")
+            }
+            Build::Real => script.env_remove("GATE_PARTS"),
+        };
+        run(script.arg(&dir).env("GATE_CFLAGS", flags));
         dir.join("regent_gate.so")
     })
 }
@@ -174,11 +218,24 @@ impl Drop for Server {
             let log = self.log();
             let start = log.rmatch_indices('\n').nth(SHOWN_LOG_LINES).map_or(0, |(end, _)| end + 1);
             eprintln!("--- the end of the server's log ---\n{}", &log[start..]);
+        } else {
+            self.expect_no_fault();
         }
     }
 }
 
 impl Server {
+    /// A test may not notice the crash of a process that it does not wait for.
+    fn expect_no_fault(&self) {
+        let log =
+            String::from_utf8_lossy(&fs::read(self.dir.path().join("log")).unwrap_or_default()).into_owned();
+        if let Some(start) = FAULTS.iter().filter_map(|fault| log.find(fault)).min() {
+            let line = log[..start].rfind('\n').map_or(0, |end| end + 1);
+            let lines: Vec<&str> = log[line..].lines().take(SHOWN_LOG_LINES).collect();
+            panic!("a check inside the server has failed:\n{}", lines.join("\n"));
+        }
+    }
+
     /// A server with a table `t (v int)` and a closed gate.
     pub async fn start() -> Server {
         Server::start_with(Build::Real, "").await
@@ -223,6 +280,7 @@ impl Server {
             dir = dir.path().display(),
         );
         configure(&data, &lines);
+        configure(&data, &std::env::var("REGENT_TEST_SETTINGS").unwrap_or_default());
         (dir, shm)
     }
 
@@ -290,6 +348,7 @@ impl Server {
     pub fn stop(&mut self) {
         self.signal(Signal::SIGINT);
         self.child.wait().unwrap();
+        self.expect_no_fault();
     }
 
     pub fn restart(&mut self) {

@@ -3,7 +3,7 @@
 //! publisher never sends that again.
 //!
 //! The gate holds each report back until the required standbys have flushed all WAL that existed when the
-//! worker made it (`client/gate/subscription.c`). The position here stands for the publisher's own.
+//! worker made it (`client/gate/fence/subscription.c`). The position here stands for the publisher's own.
 
 use crate::clients::promised;
 use crate::clock::MS;

@@ -1,7 +1,7 @@
 //! What the gate tells the agent about clients' commits, without a connection to PostgreSQL.
 //!
 //! The agent makes this file on tmpfs, beside the lease file, and the gate writes into it
-//! (`client/gate/commits.c`). An older gate writes nothing, and neither does a gate that was started before
+//! (`client/gate/fence/commits.c`). An older gate writes nothing, and neither does a gate that was started before
 //! the file existed.
 //!
 //! ```text

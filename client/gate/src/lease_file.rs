@@ -78,7 +78,7 @@ struct Page {
     reserved: [u8; SIZE as usize - 72 - 8 * MOST_PLACES],
 }
 
-// `client/gate/lease.c` asserts the same for the other side.
+// `client/gate/fence/lease.c` asserts the same for the other side.
 const _: () = {
     assert!(std::mem::offset_of!(Page, epoch) == 8);
     assert!(std::mem::offset_of!(Page, deadline) == 16);

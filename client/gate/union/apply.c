@@ -17,11 +17,10 @@
 #include "utils/typcache.h"
 
 #include "batches.h"
+#include "context.h"
 #include "fallbacks.h"
 #include "join.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* Clients may wait for the rows of the first batch until the last one is committed.  Fewer commits catch up sooner. */
 #define TRANSACTION_MS 20
@@ -169,8 +168,10 @@ apply_batch(Batch *batch, MemoryContext memory)
 {
 	List	   *recipients = recipients_of(batch->writer);
 	MemoryContext outer = MemoryContextSwitchTo(memory);
+	ArrivingBatch arriving;
 	ListCell   *cell;
 
+	name_batch_in_errors(&arriving, batch->writer, batch->number);
 	renew_snapshot();
 	foreach(cell, batch->parts)
 	{
@@ -184,6 +185,7 @@ apply_batch(Batch *batch, MemoryContext memory)
 	note_applied(batch->writer, batch->number, 0);
 	if (has_misfits())
 		call_sql("settle_after", 2, header_of(batch));
+	error_context_stack = arriving.context.previous;
 	MemoryContextSwitchTo(outer);
 	count_handled(STEP_APPLY, 1);
 }
@@ -239,6 +241,7 @@ apply_in_order(MemoryContext memory)
 			}
 			return APPLIED_SOME;
 		}
+		Invariant(batch->number == number_in(progress, batch->writer) + 1);
 		apply_batch(batch, memory);
 		progress = with_number(progress, batch->writer, batch->number);
 		heads = with_next_batch(heads, progress, batch->writer);
@@ -264,5 +267,3 @@ apply_ready_batches(bool reads_acknowledgements)
 	MemoryContextDelete(memory);
 	return result;
 }
-
-#endif

@@ -21,6 +21,8 @@
 #include "utils/jsonb.h"
 #include "utils/timestamp.h"
 
+#include "../compat.h"
+
 #pragma GCC visibility push(hidden)
 
 #define BATCH_FORMAT 2

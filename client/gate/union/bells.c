@@ -21,7 +21,7 @@
 #include "utils/lsyscache.h"
 
 #include "batches.h"
-#include "union.h"
+#include "tables.h"
 
 #define DATABASE_BUCKETS 31
 
@@ -106,23 +106,22 @@ has_written(const char *table)
 	if (!OidIsValid(schema))
 		return false;
 	SET_LOCKTAG_RELATION(tag, MyDatabaseId, get_relname_relid(table, schema));
-#if PG_VERSION_NUM >= 170000
-	return LockHeldByMe(&tag, RowExclusiveLock, false);
-#else
-	return LockHeldByMe(&tag, RowExclusiveLock);
-#endif
+	return holds_lock(&tag, RowExclusiveLock);
+}
+
+void
+note_due_bells(void)
+{
+	is_due[BELL_OUTBOX] = !is_silent && has_written("outbox");
+	/* What a link inserts there is not sent on. */
+	is_due[BELL_JOURNAL] = !IsLogicalWorker() && has_written("journal");
 }
 
 static void
 at_transaction_event(XactEvent event, void *argument)
 {
 	if (event == XACT_EVENT_PRE_COMMIT)
-	{
-		is_due[BELL_OUTBOX] = !is_silent && has_written("outbox");
-		/* What a link inserts there is not sent on. */
-		is_due[BELL_JOURNAL] = !IsLogicalWorker() && has_written("journal");
 		return;
-	}
 	for (Bell bell = 0; bell < BELL_COUNT; bell++)
 	{
 		if (event == XACT_EVENT_COMMIT && is_due[bell])

@@ -29,7 +29,7 @@
 #include "fallbacks.h"
 #include "partial.h"
 #include "shadow.h"
-#include "union.h"
+#include "tables.h"
 
 #define CONCURRENT_WRITE "concurrent write"
 #define NESTED_WRITE "row written again before its trigger"

@@ -24,27 +24,9 @@
 #include "utils/rls.h"
 #include "utils/syscache.h"
 
-#include "union.h"
+#include "tables.h"
 
 static ExecutorCheckPerms_hook_type prev_check = NULL;
-
-bool
-is_granted(Oid relation, Oid role, AclMode privileges)
-{
-	HeapTuple	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(relation));
-	bool		is_null;
-	Oid			owner;
-	Datum		list;
-	AclMode		granted;
-
-	if (!HeapTupleIsValid(tuple))
-		return false;
-	owner = ((Form_pg_class) GETSTRUCT(tuple))->relowner;
-	list = SysCacheGetAttr(RELOID, tuple, Anum_pg_class_relacl, &is_null);
-	granted = aclmask(is_null ? acldefault(OBJECT_TABLE, owner) : DatumGetAclP(list), role, owner, privileges, ACLMASK_ALL);
-	ReleaseSysCache(tuple);
-	return granted == privileges;
-}
 
 /* A table whose policies apply to the role, or InvalidOid. */
 static Oid
@@ -96,41 +78,20 @@ may_access(Oid relation, Oid role, AclMode privileges, bool reports)
 	return !OidIsValid(hidden);
 }
 
-#if PG_VERSION_NUM >= 160000
-
 static bool
-check_access(List *tables, List *permissions, bool reports)
+check_access(CHECK_PARAMETERS)
 {
 	ListCell   *cell;
 
-	foreach(cell, permissions)
+	foreach(cell, CHECKED_ACCESSES)
 	{
-		RTEPermissionInfo *entry = lfirst(cell);
+		CheckedAccess *entry = lfirst(cell);
 
-		if (!may_access(entry->relid, entry->checkAsUser, entry->requiredPerms, reports))
+		if (is_access_to_relation(entry) && !may_access(entry->relid, entry->checkAsUser, entry->requiredPerms, reports))
 			return false;
 	}
-	return !prev_check || prev_check(tables, permissions, reports);
+	return !prev_check || prev_check(CHECK_ARGUMENTS);
 }
-
-#else
-
-static bool
-check_access(List *tables, bool reports)
-{
-	ListCell   *cell;
-
-	foreach(cell, tables)
-	{
-		RangeTblEntry *entry = lfirst(cell);
-
-		if (entry->rtekind == RTE_RELATION && !may_access(entry->relid, entry->checkAsUser, entry->requiredPerms, reports))
-			return false;
-	}
-	return !prev_check || prev_check(tables, reports);
-}
-
-#endif
 
 void
 copies_hook(void)

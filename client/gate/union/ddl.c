@@ -3,8 +3,7 @@
  * transaction of the statement.
  *
  * An event trigger cannot do that: it sees the client's whole query string
- * instead of the statement, and nothing of roles.  Outside a union, a DDL
- * statement costs one catalog cache lookup here.
+ * instead of the statement, and nothing of roles.
  */
 #include "postgres.h"
 
@@ -30,9 +29,6 @@
 
 #include "ddl.h"
 
-/* A union needs PostgreSQL 15, and the hook had other arguments before 14. */
-#if PG_VERSION_NUM >= 140000
-
 static ProcessUtility_hook_type next_ProcessUtility = NULL;
 
 static bool replicates_ddl = true;
@@ -41,13 +37,6 @@ static bool is_capturing = false;
 
 /* The last transaction of this session that has recorded a schema change. */
 static FullTransactionId changed_in;
-
-/* Only a superuser can make an event trigger, and a dump restores it after all tables. */
-bool
-is_tracked(void)
-{
-	return !IsBinaryUpgrade && OidIsValid(get_event_trigger_oid("regent_schema", true));
-}
 
 static void
 set_locally(const char *name, const char *value)
@@ -400,21 +389,4 @@ ddl_hooks(void)
 							GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 	next_ProcessUtility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = ddl_ProcessUtility;
-	watch_hooks();
-	union_lock_hooks();
-	write_hooks();
 }
-
-#else
-
-void
-seal_schema_changes(void)
-{
-}
-
-void
-ddl_hooks(void)
-{
-}
-
-#endif

@@ -3,6 +3,7 @@
  *
  *	ddl.c			calls client/union/sql/ddl around each statement
  *	ddl_describe.c	what only the parse tree knows of a statement
+ *	ddl_json.c		the JSON in which they describe it
  *	ddl_objects.c	the objects that a statement has touched
  *	ddl_replay.c	runs a statement of the home region in another one
  *	ddl_watch.c		restricts a statement at home, and notes what it uses
@@ -20,6 +21,8 @@
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
 
+#include "../compat.h"
+
 #pragma GCC visibility push(hidden)
 
 typedef enum Reach
@@ -32,7 +35,6 @@ typedef enum Reach
 /* ---------- ddl.c ---------- */
 
 extern void ddl_hooks(void);
-extern bool is_tracked(void);
 extern void seal_schema_changes(void);
 
 /* ---------- ddl_describe.c ---------- */
@@ -41,6 +43,10 @@ extern Reach reach_of(Node *stmt);
 extern bool is_concurrent(Node *stmt);
 extern char *describe_statement(PlannedStmt *pstmt, const char *source, bool is_nested);
 extern char *describe_conversions(Node *stmt);
+
+/* ---------- ddl_json.c ---------- */
+
+extern void separate(StringInfo json);
 extern void add_json(StringInfo json, const char *key, const char *value);
 extern void add_text(StringInfo json, const char *key, const char *value);
 extern void add_flag(StringInfo json, const char *key, bool value);
@@ -67,7 +73,6 @@ extern bool is_watching(void);
 extern void watch_relation(Oid relation, bool is_written);
 extern void watch_utility(Node *stmt);
 extern Datum call_unwatched(PGFunction function, FunctionCallInfo call);
-extern Oid	schema_of(Oid catalog, Oid object);
 extern bool was_only_temporary(Watch *own);
 extern void describe_use(StringInfo json, Watch *own);
 
@@ -100,6 +105,11 @@ extern void note_truncation(Oid relation);
 
 extern void list_object(StringInfo objects, ObjectAccessType access, Oid catalog, Oid object, int column, void *detail);
 extern char *describe_objects(StringInfo objects, Node *stmt);
+
+/* ---------- schema.c ---------- */
+
+extern bool is_tracked(void);
+extern Oid	schema_of(Oid catalog, Oid object);
 
 /* ---------- locks.c ---------- */
 

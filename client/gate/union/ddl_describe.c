@@ -29,8 +29,6 @@
 
 #include "ddl.h"
 
-#if PG_VERSION_NUM >= 140000
-
 /* The relation that a statement creates, or NULL. */
 static RangeVar *
 new_relation(Node *stmt)
@@ -327,51 +325,6 @@ is_concurrent(Node *stmt)
 }
 
 static void
-separate(StringInfo json)
-{
-	if (strchr("[{", json->data[json->len - 1]) == NULL)
-		appendStringInfoChar(json, ',');
-}
-
-/* `value` is JSON, or the beginning of it. */
-void
-add_json(StringInfo json, const char *key, const char *value)
-{
-	separate(json);
-	escape_json(json, key);
-	appendStringInfo(json, ":%s", value);
-}
-
-void
-add_text(StringInfo json, const char *key, const char *value)
-{
-	if (value == NULL)
-		return;
-	add_json(json, key, "");
-	escape_json(json, value);
-}
-
-void
-add_flag(StringInfo json, const char *key, bool value)
-{
-	add_json(json, key, value ? "true" : "false");
-}
-
-void
-add_oids(StringInfo json, const char *key, List *oids)
-{
-	ListCell   *cell;
-
-	add_json(json, key, "[");
-	foreach(cell, oids)
-	{
-		separate(json);
-		appendStringInfo(json, "%u", lfirst_oid(cell));
-	}
-	appendStringInfoChar(json, ']');
-}
-
-static void
 add_names(StringInfo json, const char *key, List *commands)
 {
 	ListCell   *cell;
@@ -594,5 +547,3 @@ describe_conversions(Node *stmt)
 	appendStringInfoChar(json, '}');
 	return json->data;
 }
-
-#endif

@@ -29,8 +29,6 @@
 
 #include "ddl.h"
 
-#if PG_VERSION_NUM >= 140000
-
 static void
 add_object(StringInfo objects, Oid catalog, Oid object)
 {
@@ -155,5 +153,3 @@ describe_objects(StringInfo objects, Node *stmt)
 		add_granted(objects, grant, lfirst(cell));
 	return psprintf("[%s]", objects->len > 0 ? objects->data + 1 : "");
 }
-
-#endif

@@ -10,11 +10,6 @@
 #include "utils/guc_tables.h"
 
 #include "ddl.h"
-#include "../gate.h"
-
-#if PG_VERSION_NUM >= 140000
-
-typedef struct config_generic Setting;
 
 /* The settings that can change what a statement means. */
 static const char *const MEANING[] = {
@@ -36,17 +31,6 @@ typedef struct Placeholder
 
 /* Valid from watch_custom_settings() until that statement is recorded. */
 static List *placeholders = NIL;
-
-static Setting **
-all_settings(int *count)
-{
-#if PG_VERSION_NUM >= 160000
-	return get_guc_variables(count);
-#else
-	*count = GetNumConfigOptions();
-	return get_guc_variables();
-#endif
-}
 
 static const char *
 value_of(const char *name)
@@ -127,7 +111,7 @@ set_show_hooks(bool is_on)
 		Setting    *setting = find_setting(((Placeholder *) list_nth(placeholders, place))->name);
 
 		if (setting && (setting->flags & GUC_CUSTOM_PLACEHOLDER))
-			((struct config_string *) setting)->show_hook = is_on ? SHOW_HOOKS[place] : NULL;
+			as_string_setting(setting)->show_hook = is_on ? SHOW_HOOKS[place] : NULL;
 	}
 }
 
@@ -221,5 +205,3 @@ add_stored_settings(StringInfo json, Node *stmt)
 	add_text(json, "stored_for", of_role && of_role->role ? get_rolespec_name(of_role->role) : NULL);
 	add_flag(json, "is_stored_in_database", of_role == NULL || of_role->database != NULL);
 }
-
-#endif

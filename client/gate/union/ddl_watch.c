@@ -19,8 +19,6 @@
 
 #include "ddl.h"
 
-#if PG_VERSION_NUM >= 140000
-
 struct Watch
 {
 	Watch	   *outer;
@@ -163,17 +161,6 @@ watch_utility(Node *stmt)
 	watch->uses_prepared |= IsA(stmt, ExecuteStmt) || IsA(stmt, FetchStmt);
 }
 
-Oid
-schema_of(Oid catalog, Oid object)
-{
-	if (!is_objectclass_supported(catalog) || get_object_attnum_namespace(catalog) == InvalidAttrNumber)
-		return InvalidOid;
-	/* Statistics end with their table, whatever their own schema is. */
-	if (catalog == StatisticExtRelationId)
-		return get_rel_namespace(StatisticsGetRelation(object, true));
-	return GetSysCacheOid1(get_object_catcache_oid(catalog), get_object_attnum_namespace(catalog), ObjectIdGetDatum(object));
-}
-
 /* PostgreSQL notes the use of temporary relations, but not every change of another temporary object. */
 static void
 note_effect(Watch *own, Oid catalog, Oid object)
@@ -258,5 +245,3 @@ watch_hooks(void)
 	prev_object_access = object_access_hook;
 	object_access_hook = watch_object_access;
 }
-
-#endif

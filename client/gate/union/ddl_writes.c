@@ -23,9 +23,7 @@
 #include "utils/resowner.h"
 
 #include "ddl.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 140000
+#include "tables.h"
 
 #define ERRCODE_FORBIDDEN_WRITE ERRCODE_S_R_E_MODIFYING_SQL_DATA_NOT_PERMITTED
 
@@ -76,11 +74,7 @@ check_write(Oid relation)
 
 /* Every query passes here, and COPY too. */
 static bool
-check_permissions(List *range_table,
-#if PG_VERSION_NUM >= 160000
-				  List *permissions,
-#endif
-				  bool reports)
+check_permissions(CHECK_PARAMETERS)
 {
 	ListCell   *cell;
 
@@ -94,11 +88,7 @@ check_permissions(List *range_table,
 		if (entry->rellockmode == RowExclusiveLock)
 			check_write(entry->relid);
 	}
-	return prev_check_permissions == NULL || prev_check_permissions(range_table,
-#if PG_VERSION_NUM >= 160000
-																	permissions,
-#endif
-																	reports);
+	return prev_check_permissions == NULL || prev_check_permissions(CHECK_ARGUMENTS);
 }
 
 void
@@ -322,5 +312,3 @@ write_hooks(void)
 	prev_fmgr_hook = fmgr_hook;
 	fmgr_hook = wrap_trigger;
 }
-
-#endif

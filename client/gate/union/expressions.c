@@ -14,9 +14,7 @@
 #include "utils/lsyscache.h"
 
 #include "ddl.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* What SESSION in client/union/src/database.rs and the functions of the schema fix, and a value can depend on. */
 static const char *const FIXED[] = {"timezone", "datestyle", "intervalstyle", "extra_float_digits", "bytea_output", "lc_monetary"};
@@ -54,19 +52,11 @@ writes_for_union(PlannedStmt *statement)
 
 /* After an error, the rollback restores the settings. */
 static void
-run_write(QueryDesc *query, ScanDirection direction, uint64 count
-#if PG_VERSION_NUM < 180000
-		  ,bool execute_once
-#endif
-)
+run_write(RUN_PARAMETERS)
 {
 	int			level = writes_for_union(query->plannedstmt) ? use_database_settings() : 0;
 
-	next_run(query, direction, count
-#if PG_VERSION_NUM < 180000
-			 ,execute_once
-#endif
-		);
+	next_run(RUN_ARGUMENTS);
 	if (level > 0)
 		AtEOXact_GUC(true, level);
 }
@@ -89,18 +79,3 @@ expressions_hook(void)
 	next_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
 	ExecutorRun_hook = run_write;
 }
-
-#else							/* a union needs PostgreSQL 15 */
-
-int
-use_database_settings(void)
-{
-	return NewGUCNestLevel();
-}
-
-void
-expressions_hook(void)
-{
-}
-
-#endif

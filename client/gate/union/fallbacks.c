@@ -147,9 +147,6 @@ define_fallbacks(void)
 {
 	static char *unused;
 
-	/* A union needs PostgreSQL 15. */
-	if (PG_VERSION_NUM < 150000)
-		return;
 	DefineCustomBoolVariable("regent.fast_capture", "Records, sends and applies the usual writes to shared tables without PL/pgSQL.",
 							 NULL, &fast_paths, true, PGC_SUSET, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.union_work", "Shows what the union of this database has done in C and in SQL.",

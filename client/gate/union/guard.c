@@ -29,7 +29,7 @@
 #include "utils/syscache.h"
 
 #include "ddl.h"
-#include "union.h"
+#include "tables.h"
 
 /* A guard holds until PostgreSQL or the gate chooses a role, which begins a restricted operation. */
 typedef struct Scope
@@ -157,8 +157,6 @@ call_untrusted(PG_FUNCTION_ARGS)
 	return result;
 }
 
-#if PG_VERSION_NUM >= 150000
-
 static ProcessUtility_hook_type next_ProcessUtility = NULL;
 static object_access_hook_type prev_object_access = NULL;
 
@@ -283,12 +281,3 @@ guard_hooks(void)
 	prev_object_access = object_access_hook;
 	object_access_hook = guard_object_access;
 }
-
-#else							/* a union needs PostgreSQL 15 */
-
-void
-guard_hooks(void)
-{
-}
-
-#endif

@@ -19,10 +19,11 @@
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
+#include "context.h"
 #include "fallbacks.h"
 #include "join.h"
 #include "joining.h"
-#include "union.h"
+#include "tables.h"
 
 /* As in regent.join_all. */
 #define LOCK_TIMEOUT_MS "5"
@@ -108,16 +109,25 @@ join_each(PG_FUNCTION_ARGS)
 	MemoryContext row_memory = AllocSetContextCreate(CurrentMemoryContext, "regent state", ALLOCSET_DEFAULT_SIZES);
 	Target	   *target = open_target(part->layout, part->table, executor);
 	int			handled = 0;
+	ArrivingRow row;
 
+	Invariant(IsSubTransaction() && SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA);
+	Invariant(part->layout->applies_as_owner ? GetUserId() == part->table->rd_rel->relowner && InSecurityRestrictedOperation() : superuser());
+	name_row_in_errors(&row, part->table_number, NULL);
 	make_readers(target);
 	for (int place = part->first; place < part->end; place++)
 	{
+		JsonbValue *state;
+
 		CHECK_FOR_INTERRUPTS();
 		MemoryContextSwitchTo(row_memory);
 		CommandCounterIncrement();
 		PushActiveSnapshot(GetTransactionSnapshot());
 		executor->es_snapshot = GetActiveSnapshot();
-		handled += join_one(part, target, getIthJsonbValueFromContainer(part->states, place));
+		state = getIthJsonbValueFromContainer(part->states, place);
+		row.state = state_container(state, JB_FOBJECT);
+		handled += join_one(part, target, state);
+		row.state = NULL;
 		PopActiveSnapshot();
 		MemoryContextSwitchTo(executor->es_query_cxt);
 		ResetPerTupleExprContext(executor);
@@ -126,6 +136,7 @@ join_each(PG_FUNCTION_ARGS)
 	CommandCounterIncrement();
 	executor->es_snapshot = GetActiveSnapshot();
 	close_target(target);
+	error_context_stack = row.context.previous;
 	advance(part->layout, "joined", target->joined_count);
 	advance(part->layout, "conflicts", target->concurrent_count);
 	count_handled(STEP_JOIN, handled);
@@ -258,6 +269,7 @@ join_states(int table_number, JsonbValue *states)
 	part.states = states->val.binary.data;
 	part.waiting = palloc(JsonContainerSize(part.states) * sizeof(JsonbValue));
 	join_slice(&part, 0, JsonContainerSize(part.states));
+	Invariant(part.waiting_count <= JsonContainerSize(part.states));
 	MemoryContextSwitchTo(outer);
 	rest = part.waiting_count > 0 ? DatumGetJsonbP(build_array(part.waiting, part.waiting_count)) : NULL;
 	MemoryContextDelete(memory);

@@ -407,6 +407,9 @@ join_present_row(RowJoin *join)
 	joined->vector = join_vectors(ours->vector, join->theirs.vector);
 	joined->deleted = join_vectors(ours->deleted, join->theirs.deleted);
 	joined->overwrites = join_overwrites(ours->overwrites, join->theirs.overwrites);
+	/* A join forgets no event of either side, whichever of them is ours. */
+	Invariant(is_same_json(joined->vector, join_vectors(join->theirs.vector, joined->vector)));
+	Invariant(is_same_json(joined->vector, join_vectors(join->theirs.vector, ours->vector)));
 	if (layout->deletes_win && joined->deleted && !is_same_json(joined->vector, joined->deleted))
 		return "concurrent delete";
 	if (layout->has_policy && JB_ROOT_COUNT(joined->vector) == JB_ROOT_COUNT(ours->vector) + JB_ROOT_COUNT(join->theirs.vector))
@@ -425,6 +428,8 @@ join_present_row(RowJoin *join)
 	for (int index = layout->key_count; index < layout->column_count; index++)
 		if (layout->columns[index].merging == COUNTER || layout->columns[index].merging == COLLECTION)
 			join_recorded(join, index);
+	for (int place = 0; place < layout->stamp_count; place++)
+		Invariant(joined->stamps[place] >= ours->stamps[place]);
 	if (is_alive(layout, joined) && !histories_differ(layout, joined, ours) && is_same_json(counted, join->counted) && !values_differ(join))
 		return NULL;
 	return store_join(join);
@@ -437,6 +442,7 @@ find_row(RowJoin *join)
 	Target	   *target = join->target;
 	Datum		key[INDEX_MAX_KEYS];
 
+	Invariant(!join->layout->is_keyless && join->layout->key_count <= INDEX_MAX_KEYS);
 	for (int place = 0; place < join->layout->key_count; place++)
 	{
 		expect_of_state(state_field(join->texts, join->layout->columns[place].name) && !incoming_value(join, place).isnull);

@@ -22,7 +22,7 @@
 #include "utils/rel.h"
 
 #include "joining.h"
-#include "union.h"
+#include "tables.h"
 
 /* regent.make_key_checks writes this before a JSON array of column names. */
 #define WATCHES "\n    -- watches "
@@ -160,32 +160,16 @@ open_leaf(Target *target, ResultRelInfo *result)
 	return leaf;
 }
 
-/* It names no updated column, so that all generated ones are computed. */
 static void
 set_range_table(EState *executor, Relation table)
 {
 	RangeTblEntry *entry = makeNode(RangeTblEntry);
-#if PG_VERSION_NUM >= 160000
-	List	   *permissions = NIL;
-#endif
 
 	entry->rtekind = RTE_RELATION;
 	entry->relid = RelationGetRelid(table);
 	entry->relkind = table->rd_rel->relkind;
 	entry->rellockmode = RowExclusiveLock;
-#if PG_VERSION_NUM >= 180000
-	addRTEPermissionInfo(&permissions, entry);
-	ExecInitRangeTable(executor, list_make1(entry), permissions, bms_make_singleton(1));
-#elif PG_VERSION_NUM >= 160000
-	addRTEPermissionInfo(&permissions, entry);
-	ExecInitRangeTable(executor, list_make1(entry), permissions);
-#else
-	/* PostgreSQL 15.0 and 15.1 compute only these. */
-	for (int index = 0; index < table->rd_att->natts; index++)
-		if (TupleDescAttr(table->rd_att, index)->attgenerated)
-			entry->extraUpdatedCols = bms_add_member(entry->extraUpdatedCols, index + 1 - FirstLowInvalidHeapAttributeNumber);
-	ExecInitRangeTable(executor, list_make1(entry));
-#endif
+	init_range_table(executor, entry, table);
 }
 
 /* `place` is that in the range table, or 0. */

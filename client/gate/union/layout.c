@@ -28,7 +28,7 @@
 
 #include "json.h"
 #include "layout.h"
-#include "union.h"
+#include "tables.h"
 
 /* The revision of the schema whose SQL the gate equals.  The agent can upgrade that under a running gate. */
 #define KNOWN_REVISION 7
@@ -250,11 +250,7 @@ constant_or(const char *function, int otherwise)
 int
 present_timeline(void)
 {
-#if PG_VERSION_NUM >= 150000
-	return constant_or("timeline", GetWALInsertionTimeLine());
-#else
-	return constant_or("timeline", ThisTimeLineID);
-#endif
+	return constant_or("timeline", insertion_timeline());
 }
 
 /* regent.writer and regent.mark. */
@@ -329,6 +325,8 @@ read_layout(Layout *layout, Relation relation)
 	layout->schema = get_namespace_oid("regent", true);
 	if (!read_number(layout, relation) || !read_stored(layout, relation) || !is_known_schema() || !read_writer(layout))
 		return false;
+	layout->name = MemoryContextStrdup(layout->memory, quote_qualified_identifier(get_namespace_name(get_rel_namespace(layout->table)),
+																				  get_rel_name(layout->table)));
 	read_outbox(layout);
 	return read_shadow(layout, relation);
 }
@@ -472,6 +470,22 @@ layout_of_number(int number, LOCKMODE lock)
 	layout = layout_of(relation);
 	table_close(relation, NoLock);
 	return layout && layout->number == number ? layout : NULL;
+}
+
+Layout *
+known_layout(int number)
+{
+	HASH_SEQ_STATUS scan;
+	Cached	   *cached;
+	Layout	   *found = NULL;
+
+	if (!layouts)
+		return NULL;
+	hash_seq_init(&scan, layouts);
+	while ((cached = hash_seq_search(&scan)))
+		if (cached->is_usable && cached->layout->number == number && (!found || cached->layout->is_current))
+			found = cached->layout;
+	return found;
 }
 
 char *

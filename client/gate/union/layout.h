@@ -4,6 +4,7 @@
 #ifndef REGENT_LAYOUT_H
 #define REGENT_LAYOUT_H
 
+#include "../compat.h"
 #include "rows.h"
 
 #pragma GCC visibility push(hidden)
@@ -40,6 +41,7 @@ typedef struct Layout
 	Oid			relation;		/* the table or partition that `columns` describes */
 	Oid			table;			/* the shared table */
 	Oid			owner;			/* of that */
+	char	   *name;			/* of that, with its schema */
 	bool		is_current;		/* any new lock can clear it */
 	MemoryContext memory;
 
@@ -82,6 +84,9 @@ typedef struct Layout
  */
 extern Layout *layout_of(Relation relation);
 extern Layout *layout_of_number(int number, LOCKMODE lock);
+
+/* For messages.  It reads no catalog, so the result may be outdated, or NULL. */
+extern Layout *known_layout(int number);
 
 /* Such as regent.to_row_N for "to_row", or InvalidOid.  `argument` is the type of its only one, if it has one. */
 extern Oid	numbered_function(Layout *layout, const char *prefix, Oid argument);

@@ -23,7 +23,7 @@
 #include "utils/lsyscache.h"
 
 #include "ddl.h"
-#include "union.h"
+#include "tables.h"
 
 #define KEY_SPACE 3
 
@@ -105,11 +105,7 @@ holds_schema_lock(void)
 {
 	LOCKTAG		tag = schema_tag();
 
-#if PG_VERSION_NUM >= 170000
-	return LockHeldByMe(&tag, ExclusiveLock, false);
-#else
-	return LockHeldByMe(&tag, ExclusiveLock);
-#endif
+	return holds_lock(&tag, ExclusiveLock);
 }
 
 /* SQL cannot release a transaction's lock early. */

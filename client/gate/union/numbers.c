@@ -42,9 +42,7 @@
 #include "utils/syscache.h"
 
 #include "ddl.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* Marks the call for an identity column, which needs no privilege.  The parser gives no call this location. */
 #define IDENTITY_LOCATION (-2)
@@ -580,12 +578,3 @@ numbers_hooks(void)
 	prev_fmgr_hook = fmgr_hook;
 	fmgr_hook = wrap_call;
 }
-
-#else
-
-void
-numbers_hooks(void)
-{
-}
-
-#endif

@@ -11,8 +11,6 @@
 #include "json.h"
 #include "parts.h"
 
-#if PG_VERSION_NUM >= 150000
-
 #define PART_BYTES (1024 * 1024)
 
 struct Packer
@@ -116,5 +114,3 @@ end_packing(Packer *packer)
 	end_part(packer);
 	MemoryContextDelete(packer->part_memory);
 }
-
-#endif

@@ -13,7 +13,7 @@
 #include "optimizer/plancat.h"
 #include "utils/lsyscache.h"
 
-#include "union.h"
+#include "tables.h"
 
 #define ASSUMED_ROWS 100000
 #define ASSUMED_PAGES 1000

@@ -14,7 +14,7 @@
 
 #include "fallbacks.h"
 #include "layout.h"
-#include "union.h"
+#include "tables.h"
 
 /* After an error, the rollback restores the user. */
 bool

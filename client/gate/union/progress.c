@@ -18,8 +18,6 @@
 
 #include "batches.h"
 
-#if PG_VERSION_NUM >= 150000
-
 /* One lookup for each writer.  Going backwards, it meets neither the backlog nor the pruned rows. */
 List *
 highest_numbers(const char *table)
@@ -171,5 +169,3 @@ compressed_content(Jsonb *content)
 	table_close(batches, NoLock);
 	return compressed ? compressed : JsonbPGetDatum(content);
 }
-
-#endif

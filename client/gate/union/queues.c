@@ -23,9 +23,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* The revisions of the schema whose SQL these files equal.  The agent can upgrade that under a running gate. */
 #define FIRST_REVISION 6
@@ -217,11 +215,7 @@ append_row(const char *table, int column_count, Datum *values, bool *nulls)
 	simple_table_tuple_insert(relation, ExecStoreVirtualTuple(row));
 	target->ri_RelationDesc = relation;
 	ExecOpenIndices(target, false);
-	ExecInsertIndexTuples(target, row, executor, false, false, NULL, NIL
-#if PG_VERSION_NUM >= 160000
-						  ,false
-#endif
-		);
+	insert_index_entries(target, row, executor);
 	ExecCloseIndices(target);
 	ExecDropSingleTupleTableSlot(row);
 	MemoryContextSwitchTo(outer);
@@ -278,5 +272,3 @@ integer_or_zero(JsonbValue *value)
 {
 	return value && value->type == jbvNumeric ? DatumGetInt64(DirectFunctionCall1(numeric_int8, NumericGetDatum(value->val.numeric))) : 0;
 }
-
-#endif

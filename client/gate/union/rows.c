@@ -17,6 +17,7 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
+#include "../compat.h"
 #include "rows.h"
 
 /* ---------- reading ---------- */
@@ -58,11 +59,7 @@ find_in_active_snapshot(Relation relation, KeyIndex *described, Datum *key, Tupl
 		keys[place].sk_argument = key[place];
 		keys[place].sk_func.fn_mcxt = CurrentMemoryContext;
 	}
-#if PG_VERSION_NUM >= 180000
-	scan = index_beginscan(relation, index, GetActiveSnapshot(), NULL, described->count, 0);
-#else
-	scan = index_beginscan(relation, index, GetActiveSnapshot(), described->count, 0);
-#endif
+	scan = begin_index_scan(relation, index, GetActiveSnapshot(), described->count);
 	index_rescan(scan, keys, described->count, NULL, 0);
 	is_found = index_getnext_slot(scan, ForwardScanDirection, found);
 	index_endscan(scan);
@@ -256,12 +253,7 @@ update_plain(Relation relation, ItemPointer former, Datum *values, bool *nulls)
 	HeapTuple	row = form_row(relation, values, nulls);
 	TM_FailureData failure;
 	LockTupleMode mode;
-#if PG_VERSION_NUM >= 160000
-	TU_UpdateIndexes indexes;
-	TM_Result	result = heap_update(relation, former, row, GetCurrentCommandId(true), InvalidSnapshot, true, &failure, &mode, &indexes);
-#else
-	TM_Result	result = heap_update(relation, former, row, GetCurrentCommandId(true), InvalidSnapshot, true, &failure, &mode);
-#endif
+	TM_Result	result = update_heap_row(relation, former, row, &failure, &mode);
 
 	if (result == TM_Ok && !HeapTupleIsHeapOnly(row))
 		index_row(relation, row, values, nulls, UNIQUE_CHECK_YES, true);

@@ -26,9 +26,7 @@
 #include "json.h"
 #include "partial.h"
 #include "parts.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* What the session remembers of its last seal.  The SQL uses the same settings. */
 #define SEALED_SNAPSHOT "regent_union.sealed_snapshot"
@@ -302,11 +300,7 @@ next_entry(Tuplesortstate *sort)
 	bool		is_null;
 
 	CHECK_FOR_INTERRUPTS();
-	return tuplesort_getdatum(sort, true,
-#if PG_VERSION_NUM >= 160000
-							  true,
-#endif
-							  &entry, &is_null, NULL) ? (Entry *) DatumGetPointer(entry) : NULL;
+	return next_sorted(sort, &entry, &is_null) ? (Entry *) DatumGetPointer(entry) : NULL;
 }
 
 static bool
@@ -449,5 +443,3 @@ seal_outbox(bool *has_sealed)
 		write_batch(&sealer, spans);
 	return true;
 }
-
-#endif

@@ -18,8 +18,6 @@
 #include "batches.h"
 #include "fallbacks.h"
 
-#if PG_VERSION_NUM >= 150000
-
 /* SLOT_PREFIX in coordinator/core/src/union/orders.rs */
 #define LINK_SLOT_PREFIX "regent_link_"
 
@@ -33,15 +31,11 @@ streams_to_region(void)
 		strncmp(NameStr(MyReplicationSlot->data.name), LINK_SLOT_PREFIX, strlen(LINK_SLOT_PREFIX)) == 0 && !RecoveryInProgress();
 }
 
-/* Later versions wake only the senders that wait for WAL. */
+/* From version 16 on, PostgreSQL wakes only the senders that wait for WAL. */
 static void
 wake_at_each_flush(bool wakes)
 {
-#if PG_VERSION_NUM < 160000
-	SpinLockAcquire(&MyWalSnd->mutex);
-	MyWalSnd->latch = wakes ? MyLatch : NULL;
-	SpinLockRelease(&MyWalSnd->mutex);
-#endif
+	set_sender_latch(MyWalSnd, wakes ? MyLatch : NULL);
 }
 
 void
@@ -59,12 +53,3 @@ rest_if_link_sender(void)
 	rings = rings_of(BELL_JOURNAL);
 	flushed = GetFlushRecPtr(NULL);
 }
-
-#else							/* a union needs PostgreSQL 15 */
-
-void
-rest_if_link_sender(void)
-{
-}
-
-#endif

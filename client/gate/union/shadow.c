@@ -19,7 +19,7 @@
 
 #include "partial.h"
 #include "shadow.h"
-#include "union.h"
+#include "tables.h"
 
 /* It has written each row that is as it was when its table became shared. */
 #define FIRST_WRITER "0.0"

@@ -12,9 +12,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* Only this link writes parts with this `via`, so no other session can add the same one meanwhile. */
 static bool
@@ -88,5 +86,3 @@ store_message(Relation journal, HeapTuple message)
 		count_handled(STEP_STORE, 1);
 	return true;
 }
-
-#endif

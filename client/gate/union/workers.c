@@ -22,9 +22,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
-#include "union.h"
-
-#if PG_VERSION_NUM >= 150000
+#include "tables.h"
 
 /* A call returns after this time, so it never outlives its caller for long. */
 #define CALL_MS 1000
@@ -447,13 +445,3 @@ batch_function(const char *name, int argument_count, Oid result_type)
 			return replaced[place].function;
 	return NULL;
 }
-
-#else							/* a union needs PostgreSQL 15 */
-
-PGFunction
-batch_function(const char *name, int argument_count, Oid result_type)
-{
-	return NULL;
-}
-
-#endif

@@ -35,6 +35,7 @@ mod first_look;
 mod lease_file;
 mod link;
 mod outcomes;
+mod parts;
 mod promoted;
 mod proxied;
 mod read_only;

@@ -54,7 +54,7 @@ fn known(oid: &[u8], limit: u32) -> &[u8] {
     if oid < &limit.to_be_bytes()[..] { oid } else { &[0; 4] }
 }
 
-/// Of the parameter types, and each column's name, type and modifier. `client/gate/descriptions.c` computes the same.
+/// Of the parameter types, and each column's name, type and modifier. `client/gate/session/descriptions.c` computes the same.
 fn hash(parameters: &[u8], columns: &[u8], limit: u32) -> u64 {
     let types = parameters.get(2..).unwrap_or_default().chunks(4);
     let mut hash = types.map(|oid| known(oid, limit)).fold(0xcbf2_9ce4_8422_2325, fnv1a);

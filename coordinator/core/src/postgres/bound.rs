@@ -1,7 +1,7 @@
 //! How the gate decides in `bounded`: which WAL all confirmers must have before the next acknowledgement.
 //! These are rules 5 and 6 of [`crate::log::replication`], as arithmetic.
 //!
-//! The gate itself is written in C (`client/gate/bound.c`) and does the same in shared memory. This version
+//! The gate itself is written in C (`client/gate/fence/bound.c`) and does the same in shared memory. This version
 //! can be read, tested at its boundaries, and played in the simulated world. It must not contain a clock, nor
 //! know which standbys confirm.
 

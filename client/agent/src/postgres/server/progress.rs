@@ -1,4 +1,4 @@
-//! Brings an observation up to date without its statement. The other side is `client/gate/progress.c`.
+//! Brings an observation up to date without its statement. The other side is `client/gate/session/progress.c`.
 
 use std::time::{Duration, Instant};
 

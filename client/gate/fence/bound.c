@@ -1,0 +1,146 @@
+/*
+ * bound.c - acknowledgements in the mode "bounded".
+ *
+ * Keeps the highest end of the commits that were acknowledged in each slot of
+ * time.  Slots that are older than the bound are merged into one value.
+ * A bound is divided into SLOTS.  The ring has more slots than can be young at a
+ * time.  coordinator/core/src/postgres/bound.rs has the same arithmetic.
+ */
+#include "postgres.h"
+
+#include "storage/lwlock.h"
+#include "storage/shmem.h"
+
+#include "gate.h"
+
+#define SLOTS 64
+#define RING 128
+
+typedef struct Bound
+{
+	LWLock	   *lock;
+	uint64		epoch;			/* the record is for this epoch and bound: with */
+	uint64		rpo_ns;			/* another one all earlier commits are old */
+	uint64		first;			/* all slots before this one are counted into old */
+	XLogRecPtr	old;
+	XLogRecPtr	recent[RING];
+} Bound;
+
+static Bound *bound = NULL;
+
+/*
+ * The highest end of the commits that may have been acknowledged longer ago than
+ * the bound.
+ *
+ * The caller holds the lock, and has read the clock under it: so time does not
+ * go back here.
+ */
+static XLogRecPtr
+acknowledged_before_bound(uint64 epoch, uint64 rpo, uint64 now)
+{
+	uint64		width = rpo / SLOTS;
+	uint64		first_young = now > rpo ? (now - rpo + width - 1) / width : 0;
+
+	Invariant(LWLockHeldByMeInMode(bound->lock, LW_EXCLUSIVE) && width > 0);
+	if (bound->epoch != epoch || bound->rpo_ns != rpo)
+	{
+		/*
+		 * This is a start, a new epoch or a new bound.  Earlier
+		 * acknowledgements are not in the ring, or not in slots of this width.
+		 * So all that is flushed now counts as old.
+		 */
+		for (int i = 0; i < RING; i++)
+			bound->old = Max(bound->old, bound->recent[i]);
+		bound->old = Max(bound->old, flushed_here());
+		memset(bound->recent, 0, sizeof(bound->recent));
+		bound->epoch = epoch;
+		bound->rpo_ns = rpo;
+		bound->first = now / width;
+	}
+	/* A slot is old as soon as its beginning is: early by up to its width, never late. */
+	for (uint64 slot = bound->first; slot < first_young && slot < bound->first + RING; slot++)
+	{
+		bound->old = Max(bound->old, bound->recent[slot % RING]);
+		bound->recent[slot % RING] = InvalidXLogRecPtr;
+	}
+	bound->first = Max(bound->first, first_young);
+	/* Otherwise the present slot would share its place in the ring with one that is not yet counted. */
+	Invariant(now / width - bound->first < RING);
+	return bound->old;
+}
+
+/*
+ * Acknowledge a commit that ends at `end`, if the bound allows it now.
+ *
+ * One lock covers the clock, the condition and the record.  So a later check
+ * never misses an acknowledgement, however long a process is stopped in between.
+ * The agent's request is read again after the clock.  So a process that was
+ * stopped before that goes by the current request.
+ */
+bool
+acknowledge_within_bound(XLogRecPtr end)
+{
+	for (;;)
+	{
+		Asked		asked = lease_asked();
+		XLogRecPtr	confirmed = confirmed_by(asked);
+		bool		still_asked;
+		bool		allowed = false;
+		uint64		now;
+		uint64		rpo;
+
+		LWLockAcquire(bound->lock, LW_EXCLUSIVE);
+		now = boottime_ns();
+		rpo = lease_rpo_ns();
+		still_asked = still_asks(asked);
+		if (still_asked && rpo != 0 && now != PG_UINT64_MAX)
+		{
+			allowed = confirmed >= acknowledged_before_bound(lease_epoch(), rpo, now);
+			if (allowed)
+			{
+				XLogRecPtr *slot = &bound->recent[(now / (rpo / SLOTS)) % RING];
+
+				*slot = Max(*slot, end);
+			}
+		}
+		LWLockRelease(bound->lock);
+		if (still_asked)
+			return allowed;
+	}
+}
+
+/*
+ * Something is acknowledged without a bound and without a record.  The record is
+ * incomplete from now on, so the next bound starts a new one, even if its value
+ * is the same.
+ */
+void
+acknowledge_unnoted(void)
+{
+	if (bound->rpo_ns == 0)
+		return;
+	LWLockAcquire(bound->lock, LW_EXCLUSIVE);
+	bound->rpo_ns = 0;
+	LWLockRelease(bound->lock);
+}
+
+/* ---------- start ---------- */
+
+Size
+bound_size(void)
+{
+	return sizeof(Bound);
+}
+
+void
+bound_startup(void)
+{
+	bool		found;
+
+	bound = ShmemInitStruct("regent_gate_bound", sizeof(Bound), &found);
+	if (!found)
+	{
+		memset(bound, 0, sizeof(Bound));
+		bound->lock = &GetNamedLWLockTranche("regent_gate")->lock;
+	}
+}

@@ -1,0 +1,85 @@
+/*
+ * fence.h - all that the fence offers to the other parts.  gate.h lists its files.
+ *
+ * Include postgres.h first, as everywhere in PostgreSQL.
+ */
+#ifndef REGENT_FENCE_H
+#define REGENT_FENCE_H
+
+#include "nodes/parsenodes.h"
+
+#include "../compat.h"
+
+#pragma GCC visibility push(hidden)
+
+extern void install_fence(void);
+
+/*
+ * The steps of a transaction, in their order.  Each may be NULL.  A listener can fail a transaction before its record,
+ * but cannot let one pass a check.
+ */
+typedef struct Listener
+{
+	void		(*before_read) (void);
+	void		(*before_commit) (void);	/* of any transaction: the last chance to write */
+	void		(*before_check) (void); /* of a write */
+	void		(*before_record) (void);	/* it has passed the first check */
+	void		(*after_checks) (XLogRecPtr end);	/* must not fail; `end` is invalid if no standby needs it */
+	void		(*before_prepared_record) (void);	/* of a COMMIT PREPARED */
+	void		(*after_catchable_refusal) (void);
+} Listener;
+
+extern void add_listener(const Listener *listener);
+
+/* What the fence asks about the client.  Without these, every client is a direct one. */
+typedef struct ClientQuestions
+{
+	bool		(*is_proxied) (void);
+	bool		(*serves_proxy) (void); /* and is between its login and its exit */
+	bool		(*reads_need_primary) (void);
+	bool		(*has_confirmed_read) (void);	/* what is being read cannot be stale */
+	bool		(*is_read_only) (void);
+} ClientQuestions;
+
+extern ClientQuestions client;
+
+/* ---------- lease.c ---------- */
+
+/*
+ * The standbys that the agent asks for.  Bit n stands for the standby at place n;
+ * the bits from COUNT_SHIFT on say how many of them must confirm, 0 = all.
+ * Both words have to be satisfied.
+ */
+typedef struct Asked
+{
+	uint64		first;
+	uint64		second;
+} Asked;
+
+extern uint64 boottime_ns(void);
+extern void refresh_mapping(void);
+extern bool lease_is_open(void);
+extern bool lease_is_moving(void);
+extern uint64 lease_epoch(void);
+extern Asked lease_asked(void);
+
+/* ---------- confirm.c ---------- */
+
+extern XLogRecPtr confirmed_by(Asked asked);
+extern XLogRecPtr flushed_here(void);
+
+/* ---------- restored.c ---------- */
+
+extern bool restored;
+
+/* ---------- hooks.c ---------- */
+
+extern bool is_transaction_command(Node *stmt, TransactionStmtKind kind);
+
+/* ---------- agent_wal.c ---------- */
+
+extern XLogRecPtr flush_all_wal(void);
+
+#pragma GCC visibility pop
+
+#endif

@@ -1,0 +1,163 @@
+/*
+ * gate.h - what the files of the fence share.
+ *
+ *	lease.c			the lease file: deadline, epoch, and the standbys that must confirm
+ *	callers.c		the name of the standby behind each WAL sender
+ *	confirm.c		up to where those standbys have flushed
+ *	bound.c			acknowledgements in the mode "bounded"
+ *	origin.c		tells an instance from a copy of its data directory
+ *	restored.c		a database that was restored from a backup
+ *	start.c			a standby that was started without its agent
+ *	promotion.c		shortens a promotion
+ *	commits.c		tells the agent whether clients' commits succeed
+ *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
+ *	subscription.c	what an apply worker reports to its publisher
+ *	wait.c			waits for a lease and confirmation, refuses, ends sessions
+ *	hooks.c			the hooks in PostgreSQL that call the gate
+ *	listeners.c		how the other parts follow those
+ *	read_only.c		tells clients that this server takes no writes
+ *	module.c		the settings, the shared memory, regent_gate(), the start
+ */
+#ifndef REGENT_GATE_H
+#define REGENT_GATE_H
+
+#include <sys/stat.h>
+
+#include "access/xlogdefs.h"
+#include "port/atomics.h"
+
+#include "fence.h"
+
+#pragma GCC visibility push(hidden)
+
+/* ---------- listeners.c ---------- */
+
+#define MOST_LISTENERS 2
+
+#define TELL_LISTENERS(step, ...) \
+	do { \
+		for (int place = 0; place < listener_count; place++) \
+			if (listeners[place]->step) \
+				listeners[place]->step(__VA_ARGS__); \
+	} while (0)
+
+extern const Listener *listeners[MOST_LISTENERS];
+extern int	listener_count;
+
+/* ---------- lease.c ---------- */
+
+#define MOST_PLACES 55
+#define COUNT_SHIFT 56
+
+extern char *lease_file;
+
+extern void *map_page(const char *path, bool writable, struct stat *st);
+extern bool lease_is_mapped(void);
+extern uint64 lease_deadline(void);
+extern uint64 lease_rpo_ns(void);
+extern bool still_asks(Asked before);
+extern int	lease_place_of(uint64 name);
+
+/* ---------- callers.c ---------- */
+
+extern Size callers_size(void);
+extern void callers_startup(void);
+extern void callers_hook(void);
+extern int	place_of(pid_t pid);
+
+/* ---------- bound.c ---------- */
+
+extern Size bound_size(void);
+extern void bound_startup(void);
+extern bool acknowledge_within_bound(XLogRecPtr end);
+extern void acknowledge_unnoted(void);
+
+/* ---------- origin.c ---------- */
+
+typedef enum Origin
+{
+	ORIGIN_INSTANCE,			/* an agent has started this directory on this machine, now or earlier */
+	ORIGIN_BESIDE_INSTANCE,		/* a copy on the machine of an instance */
+	ORIGIN_UNKNOWN				/* a copy elsewhere, or an instance that was moved and started by hand */
+} Origin;
+
+extern Origin origin;
+extern void look_for_origin(void);
+
+/* ---------- restored.c ---------- */
+
+extern void look_for_restore(void);
+extern bool commits_are_gated(void);
+
+/* ---------- start.c ---------- */
+
+extern void settle_start(void);
+
+/* ---------- promotion.c ---------- */
+
+extern void assist_promotions(void);
+
+/* ---------- commits.c ---------- */
+
+typedef struct Counters
+{
+	pg_atomic_uint64 waits;
+	pg_atomic_uint64 refused;
+	pg_atomic_uint64 severed;
+	pg_atomic_uint64 unleased_since;	/* of read_only.c */
+} Counters;
+
+extern Counters *counters;
+
+/* What the agent exports as metrics, in the order of the file. */
+typedef enum Counted
+{
+	COUNTED_WAITS,
+	COUNTED_REFUSED,
+	COUNTED_SEVERED,
+	COUNTED_KINDS
+} Counted;
+
+extern bool is_agent(void);
+extern int	commits_postmaster(void);
+extern void commits_startup(void);
+extern void commit_begins(void);
+extern void count_for_agent(Counted what);
+extern void commit_ends(XLogRecPtr end);
+
+/* ---------- agent_wal.c ---------- */
+
+extern bool is_test_commit;
+extern bool fills_wal_file;
+extern int	expected_wal_bytes;
+extern void write_for_agent(void);
+
+/* ---------- subscription.c ---------- */
+
+extern void gate_subscription(void);
+
+/* ---------- wait.c ---------- */
+
+extern int	commit_wait_ms;
+
+extern void wait_instead_of_postgres(void);
+extern bool is_waiting_instead(void);
+extern void wait_no_longer(void);
+extern bool ends_behind_closed_gate(void);
+extern void require_lease(const char *what);
+extern void require_lease_to_acknowledge(const char *what, XLogRecPtr end);
+
+/* ---------- hooks.c ---------- */
+
+extern bool gate_reads;
+
+extern void look_hooks(void);
+
+/* ---------- read_only.c ---------- */
+
+extern uint64 unleased_ns(void);
+extern void show_hooks(void);
+
+#pragma GCC visibility pop
+
+#endif							/* REGENT_GATE_H */

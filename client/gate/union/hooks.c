@@ -1,0 +1,218 @@
+/*
+ * hooks.c - the entry of each of the union's hooks.
+ *
+ * The other files chain their hooks as usual.  Each entry stands before such a
+ * chain, and leads past it in a database that is known to have no union.
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
+#include "commands/trigger.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "optimizer/plancat.h"
+#include "optimizer/planner.h"
+#include "tcop/utility.h"
+#include "utils/inval.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+#include "../fence/fence.h"
+#include "batches.h"
+#include "ddl.h"
+#include "fallbacks.h"
+#include "tables.h"
+#include "union.h"
+
+typedef struct Hooks
+{
+	ProcessUtility_hook_type utility;
+	planner_hook_type plan;
+	get_relation_info_hook_type relation_info;
+	ExecutorCheckPerms_hook_type check;
+	ExecutorRun_hook_type run;
+	ExecutorFinish_hook_type finish;
+	object_access_hook_type access;
+	needs_fmgr_hook_type needs_call;
+	fmgr_hook_type call;
+} Hooks;
+
+static Hooks with_union;
+static Hooks without_union;
+
+/* The schema "regent" was absent when there had been that many changes of any schema. */
+static uint64 schema_changes = 1;
+static uint64 absent_at = 0;
+
+static void
+count_schema_change(Datum argument, int cache, uint32 hash)
+{
+	schema_changes++;
+}
+
+/*
+ * It errs only towards "yes": where the catalog cannot be read, and after the schema
+ * was dropped.  A copy of a region is restored by a replica's session, which needs
+ * the guards before it has the schema.
+ */
+static bool
+may_have_union(void)
+{
+	static bool has_seen_schema = false;
+	uint64		changes = schema_changes;
+
+	if (has_seen_schema || SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
+		return true;
+	if (absent_at == changes)
+		return false;
+	if (!IsTransactionState() || !IsNormalProcessingMode() || !OidIsValid(MyDatabaseId) || HistoricSnapshotActive())
+		return true;
+	has_seen_schema = OidIsValid(get_namespace_oid("regent", true));
+	absent_at = changes;
+	return has_seen_schema;
+}
+
+static const Hooks *
+chosen(void)
+{
+	return may_have_union() ? &with_union : &without_union;
+}
+
+static void
+enter_utility(UTILITY_PARAMETERS)
+{
+	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
+	const Hooks *hooks = chosen();
+
+	hooks->utility(UTILITY_ARGUMENTS);
+	if (commit_prepared && hooks == &with_union)
+		wake_sealer();
+}
+
+static PlannedStmt *
+enter_planner(Query *query, const char *source, int options, ParamListInfo params)
+{
+	return chosen()->plan(query, source, options, params);
+}
+
+static void
+enter_relation_info(PlannerInfo *planner, Oid relation, bool is_parent, RelOptInfo *table)
+{
+	get_relation_info_hook_type next = chosen()->relation_info;
+
+	if (next)
+		next(planner, relation, is_parent, table);
+}
+
+static bool
+enter_check(CHECK_PARAMETERS)
+{
+	ExecutorCheckPerms_hook_type next = chosen()->check;
+
+	return !next || next(CHECK_ARGUMENTS);
+}
+
+static void
+enter_run(RUN_PARAMETERS)
+{
+	chosen()->run(RUN_ARGUMENTS);
+}
+
+static void
+enter_finish(QueryDesc *query)
+{
+	chosen()->finish(query);
+}
+
+static void
+enter_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
+{
+	object_access_hook_type next = chosen()->access;
+
+	if (next)
+		next(access, catalog, object, part, argument);
+}
+
+static bool
+enter_needs_call(Oid function)
+{
+	needs_fmgr_hook_type next = chosen()->needs_call;
+
+	return next && next(function);
+}
+
+static void
+enter_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
+{
+	/* The union acts only at the start.  After an error, the catalog must not be read. */
+	fmgr_hook_type next = event == FHET_START ? chosen()->call : without_union.call;
+
+	if (next)
+		next(event, function, argument);
+}
+
+static void
+before_commit(void)
+{
+	/* A transaction without an xid has neither changed the schema nor written a queue. */
+	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()) || !may_have_union())
+		return;
+	seal_schema_changes();
+	note_due_bells();
+}
+
+static Hooks
+installed_hooks(void)
+{
+	return (Hooks) {
+		.utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility,
+		.plan = planner_hook ? planner_hook : standard_planner,
+		.relation_info = get_relation_info_hook,
+		.check = ExecutorCheckPerms_hook,
+		.run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun,
+		.finish = ExecutorFinish_hook ? ExecutorFinish_hook : standard_ExecutorFinish,
+		.access = object_access_hook,
+		.needs_call = needs_fmgr_hook,
+		.call = fmgr_hook
+	};
+}
+
+void
+install_union(void)
+{
+	static const Listener listener = {.before_commit = before_commit};
+
+	define_fallbacks();
+	add_shared_memory(fallbacks_size, fallbacks_startup, NULL);
+	add_shared_memory(bells_size, bells_startup, NULL);
+	add_listener(&listener);
+	bells_hook();
+	CacheRegisterSyscacheCallback(NAMESPACEOID, count_schema_change, 0);
+
+	/* From the inside out. */
+	without_union = installed_hooks();
+	ddl_hooks();
+	watch_hooks();
+	union_lock_hooks();
+	write_hooks();
+	guard_hooks();
+	copies_hook();
+	plans_hook();
+	expressions_hook();
+	wrappers_hooks();
+	numbers_hooks();
+	link_hook();
+	with_union = installed_hooks();
+
+	ProcessUtility_hook = enter_utility;
+	planner_hook = enter_planner;
+	get_relation_info_hook = enter_relation_info;
+	ExecutorCheckPerms_hook = enter_check;
+	ExecutorRun_hook = enter_run;
+	ExecutorFinish_hook = enter_finish;
+	object_access_hook = enter_access;
+	needs_fmgr_hook = enter_needs_call;
+	fmgr_hook = enter_call;
+}
