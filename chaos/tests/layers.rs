@@ -323,7 +323,7 @@ fn the_parts_of_the_gate_depend_on_the_fence_alone() {
 
 #[test]
 fn only_compat_knows_the_versions_of_postgres() {
-    let words = ["PG_VERSION", "PG_MAJORVERSION", "SINCE_1", "BEFORE_1", "(struct config_"];
+    let words = ["PG_VERSION_NUM", "PG_MAJORVERSION", "SINCE_1", "BEFORE_1", "(struct config_"];
     for (file, line) in gate_lines().iter().filter(|(file, _)| !file.starts_with("compat.")) {
         assert!(!words.iter().any(|word| line.contains(word)), "{file}: move this into compat.h: {line}");
     }

@@ -9,6 +9,7 @@ mod batches;
 mod beats;
 mod capture;
 mod cases;
+mod context;
 mod differential;
 mod home;
 mod locks;

@@ -32,6 +32,10 @@ impl Server {
         client
     }
 
+    pub fn log(&self) -> String {
+        self.postgres.log()
+    }
+
     /// A client program of PostgreSQL that connects to this server, whatever the environment says.
     pub fn program(&self, name: &str) -> Command {
         let mut command = Command::new(pg_bin(name));
