@@ -15,6 +15,7 @@ GRANT CONNECT ON DATABASE postgres TO regent_proxy;
 ALTER ROLE regent_proxy SET log_statement = none;
 ALTER ROLE regent_proxy SET log_duration = off;
 ALTER ROLE regent_proxy SET log_min_duration_statement = '1s';
+ALTER ROLE regent_proxy SET pgaudit.log = none;
 ALTER ROLE regent_proxy SET regent.gate_reads = off;
 
 CREATE SCHEMA IF NOT EXISTS regent_proxy;

@@ -287,4 +287,5 @@ ALTER EVENT TRIGGER regent_purge_end ENABLE ALWAYS;
 ALTER ROLE regent_purge SET log_statement = none;
 ALTER ROLE regent_purge SET log_duration = off;
 ALTER ROLE regent_purge SET log_min_duration_statement = '1s';
+ALTER ROLE regent_purge SET pgaudit.log = none;
 ALTER ROLE regent_purge SET regent.gate_reads = off;

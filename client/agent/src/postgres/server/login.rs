@@ -49,7 +49,15 @@ pub(crate) async fn dial(settings: &Settings) -> Result<Driven, Error> {
 
 /// Like [`connect`], but leaves the failure to the caller.
 pub(crate) async fn attempt(settings: &Settings) -> Result<Driven, Refusal> {
-    Box::pin(reach(settings, login(settings))).await
+    let mut config = login(settings);
+    // pgAudit would log each of the agent's frequent statements, and cannot tell it from other superusers.
+    config.options(format!("{} -c pgaudit.log=none", config.get_options().unwrap_or_default()));
+    Box::pin(reach(settings, config)).await
+}
+
+/// Like [`dial`], for a change that belongs in an audit log.
+pub(crate) async fn dial_audited(settings: &Settings) -> Result<Driven, Error> {
+    Box::pin(reach(settings, login(settings))).await.map_err(|refusal| refusal.error)
 }
 
 /// Without its socket, which programs that clean `/tmp` remove, the server is asked over TCP. It may refuse the login

@@ -161,7 +161,7 @@ impl Server {
     /// can connect.
     pub(crate) async fn change_role(&self, statements: &[String]) -> Result<(), PostgresError> {
         let changed = async {
-            let (client, driver) = login::dial(&self.settings).await?;
+            let (client, driver) = login::dial_audited(&self.settings).await?;
             // With this, a statement that fails is not logged either, and a union does not replicate it.
             let silent = concat!(
                 include_str!("../../../../proxy/src/unrecorded.sql"),
