@@ -1,6 +1,7 @@
 //! Ordinary clients behind `regent-proxy`, while regions are lost and the primary is moved.
 
 mod drivers;
+mod extensions;
 mod failover;
 mod planned;
 mod sessions;
