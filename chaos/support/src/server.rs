@@ -42,11 +42,23 @@ fn is_sanitized() -> bool {
 /// PostgreSQL itself is not built for them, so their runtime has to be loaded before it.
 fn load_sanitizers(command: &mut Command) {
     static RUNTIME: OnceLock<String> = OnceLock::new();
-    let runtime = RUNTIME.get_or_init(|| run(Command::new("cc").arg("-print-file-name=libasan.so")));
+    let runtime = RUNTIME.get_or_init(|| {
+        // Otherwise it starts inside the constructor of p11-kit, and leaves a lock of gettext unusable.
+        let start =
+            "void __asan_init(void); __attribute__((constructor)) static void start(void) { __asan_init(); }";
+        let library = lasting_dir().join("start.so");
+        let source = library.with_extension("c");
+        fs::write(&source, start).unwrap();
+        run(Command::new("cc")
+            .args(["-shared", "-fPIC", "-Wl,-z,initfirst", "-o"])
+            .args([&library, &source]));
+        let runtime = run(Command::new("cc").arg("-print-file-name=libasan.so"));
+        format!("{} {}", runtime.trim(), library.display())
+    });
     // PostgreSQL frees nothing at its exit, and measures its stack by the addresses of variables.
     let options =
         "detect_leaks=0:detect_stack_use_after_return=0:abort_on_error=1:allocator_may_return_null=1";
-    command.env("LD_PRELOAD", runtime.trim()).env("ASAN_OPTIONS", options);
+    command.env("LD_PRELOAD", runtime).env("ASAN_OPTIONS", options);
     command.env("UBSAN_OPTIONS", "print_stacktrace=1:abort_on_error=1");
 }
 
@@ -195,6 +207,16 @@ pub fn configure(data: &Path, lines: &str) {
     writeln!(file, "{lines}").unwrap();
 }
 
+/// A test may not notice the crash of a process that it does not wait for.
+fn expect_no_fault(dir: &TempDir) {
+    let log = String::from_utf8_lossy(&fs::read(dir.path().join("log")).unwrap_or_default()).into_owned();
+    if let Some(start) = FAULTS.iter().filter_map(|fault| log.find(fault)).min() {
+        let line = log[..start].rfind('\n').map_or(0, |end| end + 1);
+        let lines: Vec<&str> = log[line..].lines().take(SHOWN_LOG_LINES).collect();
+        panic!("a check inside the server has failed:\n{}", lines.join("\n"));
+    }
+}
+
 /// A PostgreSQL with the gate. Dropping it stops it.
 pub struct Server {
     pub dir: TempDir,
@@ -219,23 +241,12 @@ impl Drop for Server {
             let start = log.rmatch_indices('\n').nth(SHOWN_LOG_LINES).map_or(0, |(end, _)| end + 1);
             eprintln!("--- the end of the server's log ---\n{}", &log[start..]);
         } else {
-            self.expect_no_fault();
+            expect_no_fault(&self.dir);
         }
     }
 }
 
 impl Server {
-    /// A test may not notice the crash of a process that it does not wait for.
-    fn expect_no_fault(&self) {
-        let log =
-            String::from_utf8_lossy(&fs::read(self.dir.path().join("log")).unwrap_or_default()).into_owned();
-        if let Some(start) = FAULTS.iter().filter_map(|fault| log.find(fault)).min() {
-            let line = log[..start].rfind('\n').map_or(0, |end| end + 1);
-            let lines: Vec<&str> = log[line..].lines().take(SHOWN_LOG_LINES).collect();
-            panic!("a check inside the server has failed:\n{}", lines.join("\n"));
-        }
-    }
-
     /// A server with a table `t (v int)` and a closed gate.
     pub async fn start() -> Server {
         Server::start_with(Build::Real, "").await
@@ -348,7 +359,6 @@ impl Server {
     pub fn stop(&mut self) {
         self.signal(Signal::SIGINT);
         self.child.wait().unwrap();
-        self.expect_no_fault();
     }
 
     pub fn restart(&mut self) {
@@ -363,6 +373,7 @@ impl Server {
     /// `given` are settings for the command line.
     pub fn spawn_with(dir: &TempDir, given: &[String]) -> Child {
         let data = dir.path().join("data");
+        expect_no_fault(dir);
         let log = fs::File::create(dir.path().join("log")).unwrap();
         let mut postmaster = as_server_user(pg_bin("postgres"));
         postmaster.arg("-D").arg(&data).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);

@@ -173,8 +173,10 @@ gate_ProcessUtility(UTILITY_PARAMETERS)
 		commit_begins();
 		/* There it fails, and the transaction may stay open. */
 		if (!IsSubTransaction())
+		{
 			TELL_LISTENERS(before_prepared_record);
-		wait_instead_of_postgres();
+			wait_instead_of_postgres();
+		}
 	}
 
 	next(UTILITY_ARGUMENTS);

@@ -80,13 +80,52 @@ chosen(void)
 	return may_have_union() ? &with_union : &without_union;
 }
 
+/* The last transactions that have changed the schema while no union followed that, and that have made an event trigger. */
+static FullTransactionId uncaptured_in;
+static FullTransactionId made_trigger_in;
+
+/* A dump restores its materialized views beside its event triggers. */
+static bool
+changes_schema(Node *stmt)
+{
+	return IsTransactionState() && SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA &&
+		!IsA(stmt, RefreshMatViewStmt) && GetCommandLogLevel(stmt) == LOGSTMT_DDL;
+}
+
+/* Another session has meanwhile shared the tables as they were without that change. */
+static void
+refuse_overtaken_change(void)
+{
+	FullTransactionId own = GetTopFullTransactionId();
+
+	if (!FullTransactionIdEquals(uncaptured_in, own) || FullTransactionIdEquals(made_trigger_in, own))
+		return;
+	AcceptInvalidationMessages();
+	if (may_have_union() && is_tracked())
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("a union began to replicate the schema while this transaction was changing it"),
+				 errhint("Run the transaction again.")));
+}
+
 static void
 enter_utility(UTILITY_PARAMETERS)
 {
 	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
-	const Hooks *hooks = chosen();
+	bool		makes_trigger = IsA(pstmt->utilityStmt, CreateEventTrigStmt);
+	bool		is_uncaptured;
+	const Hooks *hooks;
 
+	/* Unlike a query, this statement has taken no lock yet, and its transaction may be older than the union. */
+	if (IsTransactionState())
+		AcceptInvalidationMessages();
+	hooks = chosen();
+	is_uncaptured = changes_schema(pstmt->utilityStmt) && (hooks == &without_union || !is_tracked());
 	hooks->utility(UTILITY_ARGUMENTS);
+	if (is_uncaptured)
+		uncaptured_in = GetTopFullTransactionIdIfAny();
+	if (makes_trigger)
+		made_trigger_in = GetTopFullTransactionIdIfAny();
 	if (commit_prepared && hooks == &with_union)
 		wake_sealer();
 }
@@ -157,7 +196,10 @@ static void
 before_commit(void)
 {
 	/* A transaction without an xid has neither changed the schema nor written a queue. */
-	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()) || !may_have_union())
+	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		return;
+	refuse_overtaken_change();
+	if (!may_have_union())
 		return;
 	seal_schema_changes();
 	note_due_bells();

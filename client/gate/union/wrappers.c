@@ -16,6 +16,7 @@
 
 #include "context.h"
 #include "join.h"
+#include "layout.h"
 #include "tables.h"
 
 static needs_fmgr_hook_type prev_needs_hook = NULL;
@@ -66,8 +67,10 @@ join_state(PG_FUNCTION_ARGS)
 	ArrivingRow row;
 	Datum		result;
 
-	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
+	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) || !superuser())
 		return call_as_caller(fcinfo);
+	/* For the names of the table and its key.  The join takes a stronger lock in any case. */
+	(void) layout_of_number(PG_GETARG_INT32(0), AccessShareLock);
 	name_row_in_errors(&row, PG_GETARG_INT32(0), &PG_GETARG_JSONB_P(1)->root);
 	result = call_as_caller(fcinfo);
 	error_context_stack = row.context.previous;

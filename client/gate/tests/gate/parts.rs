@@ -20,6 +20,19 @@ async fn the_fence_alone_refuses_and_acknowledges() {
 }
 
 #[tokio::test]
+async fn a_failed_commit_prepared_leaves_the_level_of_its_transaction() {
+    let (server, client) = Server::with_client("").await;
+    server.lease().grant(1, until(LONG), &[], Words::default(), Some(LONG));
+    assert!(sql(&client, "BEGIN; SAVEPOINT s; COMMIT PREPARED 'p'").await.is_err());
+    sql(&client, "ROLLBACK TO s").await.unwrap();
+    assert_eq!(
+        number(&client, "SELECT (current_setting('synchronous_commit') = 'on')::int::bigint").await,
+        1
+    );
+    sql(&client, "COMMIT").await.unwrap();
+}
+
+#[tokio::test]
 async fn the_hooks_of_a_union_begin_to_work_with_its_schema() {
     if major_version() < 15 {
         return skip("a union needs PostgreSQL 15");
@@ -32,13 +45,16 @@ async fn the_hooks_of_a_union_begin_to_work_with_its_schema() {
         .await
         .unwrap();
     let scans = "SELECT pg_stat_get_xact_numscans('pg_event_trigger_evtname_index'::regclass)";
-    assert_eq!(number(&client, scans).await, 1, "PostgreSQL reads the whole index once");
+    if shown(&server, "debug_discard_caches").await == "0" {
+        assert_eq!(number(&client, scans).await, 1, "PostgreSQL reads the whole index once");
+    }
     sql(&client, "COMMIT").await.unwrap();
 
     let replay = "SET regent.replay TO 'postgres', 'INSERT INTO t VALUES (1)'";
     assert!(sql(&client, replay).await.is_err());
+    sql(&client, "BEGIN; TABLE t").await.unwrap();
     sql(&watcher, "CREATE SCHEMA regent").await.unwrap();
-    sql(&client, replay).await.unwrap();
+    sql(&client, &format!("{replay}; COMMIT")).await.unwrap();
     assert_eq!(rows(&client).await, 1);
 
     // Also within the transaction that makes the schema.
@@ -46,4 +62,20 @@ async fn the_hooks_of_a_union_begin_to_work_with_its_schema() {
     let creator = server.connect().await;
     sql(&creator, &format!("BEGIN; TABLE t; CREATE SCHEMA regent; {replay}; COMMIT")).await.unwrap();
     assert_eq!(rows(&client).await, 2);
+}
+
+#[tokio::test]
+async fn a_schema_change_that_a_new_union_has_overtaken_is_refused() {
+    if major_version() < 15 {
+        return skip("a union needs PostgreSQL 15");
+    }
+    let (server, client) = Server::with_client("").await;
+    server.lease().open_until(1, until(LONG));
+    sql(&client, "BEGIN; ALTER TABLE t ADD w int").await.unwrap();
+    let union = "CREATE SCHEMA regent;
+        CREATE FUNCTION regent.guard() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
+        CREATE EVENT TRIGGER regent_schema ON ddl_command_end EXECUTE FUNCTION regent.guard()";
+    sql(&server.connect().await, union).await.unwrap();
+    let error = sql(&client, "COMMIT").await.unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE), "{error:?}");
 }
