@@ -59,6 +59,11 @@ mod on_stage {
         run(without_failover(), crate::commands::rules_and_regions).await;
     }
 
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_repair_that_leaves_a_difference_fails() {
+        run(without_failover(), crate::commands::partial_repair).await;
+    }
+
     #[test]
     fn the_benchmark_compares_a_union_with_pglogical() {
         let _turn = ONE_CLUSTER.blocking_lock();

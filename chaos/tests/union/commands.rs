@@ -94,6 +94,28 @@ pub async fn rejected_writes(stage: &mut Stage) -> anyhow::Result<()> {
     until_all_have(stage, posts, "alice|, alice2|21, bob|22, carol|").await
 }
 
+pub async fn partial_repair(stage: &mut Stage) -> anyhow::Result<()> {
+    // One row diverges now, and another one when the repair sends the first.
+    const DIVERGE: &str = "
+        set session_replication_role = replica;
+        insert into account values (2, 0);
+        create function regent.diverge() returns trigger language plpgsql as
+            'begin update public.account set balance = 0 where id = 1; return null; end';
+        create trigger diverge after insert on regent.outbox for each row when (new.is_copy) execute function regent.diverge();
+        alter table regent.outbox enable replica trigger diverge";
+    write(stage, 0, TABLES).await?;
+    stage.create_from_first("").await?;
+    stage.as_superuser(1, DIVERGE).await?;
+    until("the check finds it", async || says(stage, "union check shop account", 1, "DIFFERENT").await)
+        .await?;
+    // For some seconds, a write excuses the difference in its row.
+    write(stage, 0, "update account set balance = 101").await?;
+    until_all_have(stage, "select balance from account where id = 1", "101").await?;
+    says(stage, "union check shop account --repair", 1, "still differs after the repair").await?;
+    until_all_have(stage, "select count(*) from account where id = 2", "1").await?;
+    says(stage, "union check shop account --repair", 0, r#"repaired {"id":"1"}"#).await
+}
+
 pub async fn rules_and_regions(stage: &mut Stage) -> anyhow::Result<()> {
     write(stage, 0, &format!("{TABLES}; create table job (id int primary key)")).await?;
     stage.create_from_first("--local job").await?;

@@ -13,6 +13,12 @@ use regent_status::words::{brief, clean, list};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A comparison excuses the parts of a table that were written in the last 5 s, even by a repair. Its clock is the
+/// beat of each second.
+const WRITES_AGE: Duration = Duration::from_secs(7);
 
 #[derive(Serialize)]
 struct CheckView {
@@ -91,7 +97,7 @@ impl Run<'_, '_> {
                     found.is_complete
                         && found.differences.is_empty()
                         && (found.unsettled == 0 || comparison.verdict() == Verdict::Open)
-                        && !self.differs_in_vain(&union, &comparison, found).await?
+                        && !self.still_differs(&union, &comparison.table, !found.repaired.is_empty()).await?
                 }
                 _ => comparison.verdict() != Verdict::Different,
             };
@@ -113,25 +119,27 @@ impl Run<'_, '_> {
         Ok(Exit::Unwell)
     }
 
-    /// Whether a table still differs although the repair has found no row to change.
-    async fn differs_in_vain(
+    /// A repair looks again only at the rows that it has found.
+    async fn still_differs(
         &mut self,
         union: &UnionName,
-        comparison: &Comparison,
-        found: &Findings,
+        table: &str,
+        has_written: bool,
     ) -> Result<bool, Failure> {
-        let table = &comparison.table;
-        if !found.repaired.is_empty() {
-            return Ok(false);
+        let question = TableOfUnion { union: union.clone(), table: table.to_owned() };
+        let mut verdict = self.patient.compare_table(question.clone()).await?.verdict();
+        if verdict == Verdict::Open && has_written {
+            sleep(WRITES_AGE).await;
+            verdict = self.patient.compare_table(question).await?.verdict();
         }
-        let again =
-            self.patient.compare_table(TableOfUnion { union: union.clone(), table: table.clone() }).await?;
-        if again.verdict() == Verdict::Different {
+        let is_different = verdict == Verdict::Different;
+        if is_different {
             self.session.remark(&clean(&format!(
-                "regent: {table} still differs, and the repair has found no row to change. Compare its generated columns"
+                "regent: {table} still differs after the repair. Look for writes that bypass replication, \
+                 compare its generated columns, and check again"
             )))?;
         }
-        Ok(again.verdict() == Verdict::Different)
+        Ok(is_different)
     }
 
     async fn findings(
