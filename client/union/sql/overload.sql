@@ -55,6 +55,39 @@ begin
     end loop;
 end $$;
 
+-- The WAL senders that have much WAL to decode, and wait neither for more nor for the network, with the last reply that each has read.
+create or replace function regent.working_senders() returns table (region smallint, replied_at timestamptz)
+language plpgsql stable as $$
+declare
+    sender int;
+begin
+    for region, sender in
+        select substring(slot_name from '_to_(\d+)_'), active_pid from pg_get_replication_slots()
+        where slot_name ~ '^{{slot_prefix}}.*_to_\d+_' and active and pg_current_wal_lsn() - restart_lsn > 16 << 20
+            and datoid = (select oid from pg_database where datname = current_database())
+    loop
+        select reply_time into replied_at from pg_stat_get_wal_senders() join pg_stat_get_activity(sender) using (pid)
+        where coalesce(wait_event_type, 'IO') in ('IO', 'LWLock');
+        if replied_at is not null then return next; end if;
+    end loop;
+end $$;
+
+-- A WAL sender sends nothing while it decodes a large transaction, but reads replies between its changes. So a new reply shows that
+-- the sender runs and the receiver reaches it. That counts for 5 s, because the two regions report at different moments.
+create or replace function regent.decoding_links(moment timestamptz) returns smallint[] language plpgsql as $$
+declare
+    watches jsonb := regent.recall('senders');
+    sender record;
+begin
+    for sender in select region::text, to_jsonb(replied_at) as reply from regent.working_senders() loop
+        continue when watches -> sender.region -> 'reply' = sender.reply;
+        watches := watches || jsonb_build_object(sender.region,
+            jsonb_build_object('reply', sender.reply, 'moved_at', case when watches ? sender.region then moment end));
+        perform regent.remember('senders', watches);
+    end loop;
+    return array(select key::smallint from jsonb_each(watches) where (value ->> 'moved_at')::timestamptz > moment - interval '5 s');
+end $$;
+
 create or replace function regent.busy_link_problems() returns setof text language sql stable as $$
     select format('the link from region %s works, but its latest writes have not been applied for %s s. A large transaction is '
         'probably being sent or applied. If none is, see the other problems of both regions',

@@ -8,6 +8,7 @@ begin
     return query select 'union_schema_differs', regent.difference_problems();
     return query select 'union_schema_differs', regent.leftover_problems();
     return query select 'union_schema_differs', regent.settings_problems();
+    return query select 'union_hazard', regent.role_settings_hazards();
     return query select 'union_hazard', regent.idle_migrations();
     return query select 'union_numbers_collide', regent.number_problems();
     return query select 'union_hazard', regent.tables_applied_as_superuser();

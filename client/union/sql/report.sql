@@ -110,6 +110,8 @@ end $$;
 
 -- The report with these tables only, or with null the whole one.
 create or replace function regent.report_on(tables int[], seeks_problems boolean) returns jsonb language plpgsql as $$
+declare
+    decoding smallint[] := regent.decoding_links(clock_timestamp());
 begin
     return jsonb_build_object(
         'database', regent.database_report(seeks_problems),
@@ -119,6 +121,7 @@ begin
                 'silent_ms', regent.millis(greatest(clock_timestamp(), sign_at) - sign_at),
                 'lag_ms', coalesce(regent.millis(greatest(lag, clock_timestamp() - busy.heard_at)), 0),
                 'gap_ms', regent.millis(greatest(clock_timestamp(), gap_since) - gap_since),
+                'is_decoding', region = any (decoding),
                 'kept_bytes', (greatest(pg_current_wal_lsn(), restart_lsn) - restart_lsn)::bigint,
                 'room_bytes', case when safe_wal_size < 0 then 0 else safe_wal_size end)
             from regent.silences() as sent left join regent.busy_links() as busy using (region) left join regent.heard using (region) left join lateral (

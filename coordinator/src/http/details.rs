@@ -159,7 +159,7 @@ impl Details {
         for (region, lag) in knowledge.union_lags(state, group, now) {
             self.union_lags.push(([name, region.as_str()].map(String::from), lag.as_secs_f64()));
         }
-        if let Some(report) = knowledge.union_report(group, now) {
+        if let Some(report) = knowledge.union_report(state, group, now) {
             self.union_cases.push(([name.to_owned()], report.database.open_cases as f64));
         }
         if let Some(change) =

@@ -28,7 +28,7 @@ impl Knowledge {
     /// How late the writes of each other region of its union reach this group.
     pub fn union_lags(&self, state: &State, group: &Group, now: Time) -> Vec<(RegionName, Duration)> {
         let Some(union) = state.union_of(&group.name) else { return Vec::new() };
-        let Some(report) = self.union_report(group, now) else { return Vec::new() };
+        let Some(report) = self.union_report(state, group, now) else { return Vec::new() };
         let lags = union.members.values().filter_map(|member| {
             let link = report.links.iter().find(|link| link.region == member.number)?;
             // The last beat says nothing of a link that has fallen silent since.

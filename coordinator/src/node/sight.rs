@@ -13,7 +13,7 @@ use regent_core::status::{
 };
 use regent_core::time::Time;
 use regent_core::union::Union;
-use regent_core::union::problems::problems as union_problems;
+use regent_core::union::problems::{problems as union_problems, with_decoding_senders};
 use regent_core::union::report::Report;
 use regent_core::witness::LINKING;
 use regent_proto::api::UnionStatus;
@@ -121,13 +121,25 @@ impl Knowledge {
         if let Some(union) = state.union_of(&group.name)
             && sight.is_linked
         {
-            problems.extend(union_problems(union, &group.name, self.union_report(group, now).as_deref()));
+            problems.extend(union_problems(
+                union,
+                &group.name,
+                self.union_report(state, group, now).as_deref(),
+            ));
         }
         self.first_seen.locked().note(Some(&group.name), &mut problems, now_unix_ms);
         problems
     }
 
-    pub fn union_report(&self, group: &Group, now: Time) -> Option<Arc<Report>> {
+    pub fn union_report(&self, state: &State, group: &Group, now: Time) -> Option<Arc<Report>> {
+        let report = self.primary_report(group, now)?;
+        let union = state.union_of(&group.name)?;
+        Some(with_decoding_senders(union, report, |sender| {
+            self.primary_report(state.groups.get(sender)?, now)
+        }))
+    }
+
+    fn primary_report(&self, group: &Group, now: Time) -> Option<Arc<Report>> {
         let (_, primary) = self.view.group(&group.name).current(group);
         self.union_agents.report(&group.name, primary?, now)
     }
@@ -147,7 +159,7 @@ impl Knowledge {
                 cause.group = Some(group.name.clone());
                 status.problems.insert(0, cause);
             }
-            let report = self.union_report(group, now);
+            let report = self.union_report(state, group, now);
             status.problems.extend(union_problems(union, &group.name, report.as_deref()));
             status.reports.extend(report.map(|report| (group.name.clone(), Arc::unwrap_or_clone(report))));
         }

@@ -264,8 +264,16 @@ impl TryFrom<v1::UnionStatus> for UnionStatus {
 impl From<Report> for v1::UnionReport {
     fn from(report: Report) -> v1::UnionReport {
         let links = report.links.into_iter().map(|link| {
-            let LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes } = link;
-            v1::LinkReport { region: region.into(), silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes }
+            let LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes, is_decoding } = link;
+            v1::LinkReport {
+                region: region.into(),
+                silent_ms,
+                lag_ms,
+                gap_ms,
+                kept_bytes,
+                room_bytes,
+                is_decoding,
+            }
         });
         let differences = report.differences.into_iter().take(MAX_REASONS).map(|difference| {
             let Difference { table, region, rows, key, .. } = difference;
@@ -300,9 +308,10 @@ impl TryFrom<v1::UnionReport> for Report {
         at_most("links", report.links.len(), *MEMBERS.end())?;
         at_most("tables", report.tables.len(), MAX_REPORTED_TABLES)?;
         let links = report.links.into_iter().map(|link| {
-            let v1::LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes } = link;
+            let v1::LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes, is_decoding } =
+                link;
             let region = region_number("region", region)?;
-            Ok(LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes })
+            Ok(LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes, is_decoding })
         });
         at_most("differences", report.differences.len(), MAX_REASONS)?;
         let differences =

@@ -6,6 +6,7 @@ use super::{FORMAT, TableNumber, Union};
 use crate::ids::GroupName;
 use crate::status::{Degree, Problem, ProblemKind};
 use crate::time::in_words;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A silence, a gap or a wait is a problem after this time. A failover causes shorter ones.
@@ -16,6 +17,34 @@ pub const FRESH: Duration = Duration::from_millis(PATIENCE_MS);
 const LONGEST_LAG_MS: i64 = 60_000;
 /// A beat that arrives this long before it was written shows a wrong clock.
 const CLOCK_MS: i64 = 1_000;
+
+/// A WAL sender is silent while it decodes a large transaction, and only its own region can tell that from a broken
+/// link. This turns such a silence into lag. `report_of` gives the fresh report of another group.
+pub fn with_decoding_senders(
+    union: &Union,
+    mut report: Arc<Report>,
+    report_of: impl Fn(&GroupName) -> Option<Arc<Report>>,
+) -> Arc<Report> {
+    for place in 0..report.links.len() {
+        let LinkReport { region, silent_ms, .. } = report.links[place];
+        if let Some(silent_ms @ PATIENCE_MS..) = silent_ms
+            && let Some(sender) = union.group(region).and_then(&report_of)
+            && sender.links.iter().any(|link| link.region == report.database.region && link.is_decoding)
+        {
+            let text = format!(
+                "the link from {} works, but has carried no write for {}. PostgreSQL there is decoding a large \
+                 transaction: wait for it to arrive",
+                union.region(region),
+                span(silent_ms)
+            );
+            let Report { links, database, .. } = Arc::make_mut(&mut report);
+            database.problems.push((ProblemKind::UnionLinkBehind.to_string(), text));
+            links[place].lag_ms = links[place].lag_ms.saturating_add_unsigned(silent_ms);
+            links[place].silent_ms = Some(0);
+        }
+    }
+    report
+}
 
 /// `report` is the last one of the group's primary, if it is fresh.
 pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Vec<Problem> {

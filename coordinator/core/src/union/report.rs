@@ -122,6 +122,9 @@ pub struct LinkReport {
     pub kept_bytes: Option<u64>,
     /// How much more can be kept before the slot is lost. `None` without a limit.
     pub room_bytes: Option<u64>,
+    /// Whether the WAL sender to that region is working through a backlog, and that region's worker answers it.
+    #[serde(default)]
+    pub is_decoding: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]

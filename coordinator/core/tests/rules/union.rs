@@ -7,11 +7,12 @@ use regent_core::union::admission::{Server, source};
 use regent_core::union::comparison::{Comparison, Verdict};
 use regent_core::union::layout::{LayoutChange, Milestone, Topology};
 use regent_core::union::orders::{Duty, Membership, Orders};
-use regent_core::union::problems::problems;
+use regent_core::union::problems::{problems, with_decoding_senders};
 use regent_core::union::question::{Digest, PARTS, TableFacts};
 use regent_core::union::report::{DatabaseReport, LinkReport, Report as UnionReport, Standing};
 use regent_core::union::shape::{Column, Shape};
 use regent_core::union::{FORMAT, TableTerms, UnionChange};
+use std::sync::Arc;
 
 fn named<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str) -> T {
     name.parse().expect("a name")
@@ -184,6 +185,7 @@ fn a_link_is_a_problem_at_its_limits() {
         gap_ms: Some(9_999),
         kept_bytes: Some(300),
         room_bytes: Some(100),
+        is_decoding: false,
     };
     for (link, expected) in [
         (well.clone(), None),
@@ -204,6 +206,35 @@ fn a_link_is_a_problem_at_its_limits() {
         );
     }
     assert_eq!(problems(&orders(&state).union, &named("g1"), None)[0].kind, ProblemKind::UnionSilent);
+}
+
+#[test]
+fn a_silent_link_is_not_down_while_its_sender_decodes_for_it() {
+    let mut state = regions();
+    change(&mut state, "shop", create(&["g1", "g2", "g3"]));
+    let union = &orders(&state).union;
+    let receiver = Arc::new(UnionReport {
+        links: vec![LinkReport { region: 2, silent_ms: Some(15_000), lag_ms: 40, ..LinkReport::default() }],
+        database: DatabaseReport { region: 1, ..DatabaseReport::default() },
+        ..UnionReport::default()
+    });
+    for (sender, recipient, is_decoding, kind, lag_ms) in [
+        ("g2", 1, true, ProblemKind::UnionLinkBehind, 15_040),
+        ("g2", 1, false, ProblemKind::UnionLinkDown, 40),
+        ("g2", 3, true, ProblemKind::UnionLinkDown, 40),
+        ("g3", 1, true, ProblemKind::UnionLinkDown, 40),
+    ] {
+        let links = vec![LinkReport { region: recipient, is_decoding, ..LinkReport::default() }];
+        let of_sender = Arc::new(UnionReport { links, ..UnionReport::default() });
+        let report = with_decoding_senders(union, receiver.clone(), |group| {
+            (*group == named::<GroupName>(sender)).then(|| of_sender.clone())
+        });
+        let found = problems(union, &named("g1"), Some(&report));
+        assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.kind)), [kind], "{sender} {recipient}");
+        assert_eq!(report.links[0].lag_ms, lag_ms);
+        assert_eq!(report.links[0].is_live(), kind == ProblemKind::UnionLinkBehind);
+        assert!(!report.is_settled());
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
--- The common functions: 6d308fd8f9a04f8ac53fb8380b411c3d
+-- The common functions: 61470d2736330d10dfbf73eaa8577d71
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
