@@ -14,19 +14,12 @@
 #include "gate.h"
 
 #define SLOTS 64
-#define RING 128
 
-typedef struct Bound
+static struct
 {
 	LWLock	   *lock;
-	uint64		epoch;			/* the record is for this epoch and bound: with */
-	uint64		rpo_ns;			/* another one all earlier commits are old */
-	uint64		first;			/* all slots before this one are counted into old */
-	XLogRecPtr	old;
-	XLogRecPtr	recent[RING];
-} Bound;
-
-static Bound *bound = NULL;
+	Bound		bound;
+}		   *shared = NULL;
 
 /*
  * The highest end of the commits that may have been acknowledged longer ago than
@@ -36,12 +29,12 @@ static Bound *bound = NULL;
  * go back here.
  */
 static XLogRecPtr
-acknowledged_before_bound(uint64 epoch, uint64 rpo, uint64 now)
+acknowledged_before_bound(Bound *bound, uint64 epoch, uint64 rpo, uint64 now, uint64 present_end)
 {
 	uint64		width = rpo / SLOTS;
 	uint64		first_young = now > rpo ? (now - rpo + width - 1) / width : 0;
 
-	Invariant(LWLockHeldByMeInMode(bound->lock, LW_EXCLUSIVE) && width > 0);
+	Invariant(width > 0);
 	if (bound->epoch != epoch || bound->rpo_ns != rpo)
 	{
 		/*
@@ -51,7 +44,7 @@ acknowledged_before_bound(uint64 epoch, uint64 rpo, uint64 now)
 		 */
 		for (int i = 0; i < RING; i++)
 			bound->old = Max(bound->old, bound->recent[i]);
-		bound->old = Max(bound->old, flushed_here());
+		bound->old = Max(bound->old, present_end);
 		memset(bound->recent, 0, sizeof(bound->recent));
 		bound->epoch = epoch;
 		bound->rpo_ns = rpo;
@@ -67,6 +60,17 @@ acknowledged_before_bound(uint64 epoch, uint64 rpo, uint64 now)
 	/* Otherwise the present slot would share its place in the ring with one that is not yet counted. */
 	Invariant(now / width - bound->first < RING);
 	return bound->old;
+}
+
+bool
+pass_bound(Bound *bound, uint64 rpo, uint64 now, uint64 present_end, uint64 confirmed, uint64 end)
+{
+	uint64	   *slot = &bound->recent[(now / (rpo / SLOTS)) % RING];
+
+	if (now == PG_UINT64_MAX || confirmed < acknowledged_before_bound(bound, lease_epoch(), rpo, now, present_end))
+		return false;
+	*slot = Max(*slot, end);
+	return true;
 }
 
 /*
@@ -89,21 +93,13 @@ acknowledge_within_bound(XLogRecPtr end)
 		uint64		now;
 		uint64		rpo;
 
-		LWLockAcquire(bound->lock, LW_EXCLUSIVE);
+		LWLockAcquire(shared->lock, LW_EXCLUSIVE);
 		now = boottime_ns();
 		rpo = lease_rpo_ns();
 		still_asked = still_asks(asked);
-		if (still_asked && rpo != 0 && now != PG_UINT64_MAX)
-		{
-			allowed = confirmed >= acknowledged_before_bound(lease_epoch(), rpo, now);
-			if (allowed)
-			{
-				XLogRecPtr *slot = &bound->recent[(now / (rpo / SLOTS)) % RING];
-
-				*slot = Max(*slot, end);
-			}
-		}
-		LWLockRelease(bound->lock);
+		if (still_asked && rpo != 0)
+			allowed = pass_bound(&shared->bound, rpo, now, flushed_here(), confirmed, end);
+		LWLockRelease(shared->lock);
 		if (still_asked)
 			return allowed;
 	}
@@ -117,11 +113,11 @@ acknowledge_within_bound(XLogRecPtr end)
 void
 acknowledge_unnoted(void)
 {
-	if (bound->rpo_ns == 0)
+	if (shared->bound.rpo_ns == 0)
 		return;
-	LWLockAcquire(bound->lock, LW_EXCLUSIVE);
-	bound->rpo_ns = 0;
-	LWLockRelease(bound->lock);
+	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
+	shared->bound.rpo_ns = 0;
+	LWLockRelease(shared->lock);
 }
 
 /* ---------- start ---------- */
@@ -129,7 +125,7 @@ acknowledge_unnoted(void)
 Size
 bound_size(void)
 {
-	return sizeof(Bound);
+	return sizeof(*shared);
 }
 
 void
@@ -137,10 +133,10 @@ bound_startup(void)
 {
 	bool		found;
 
-	bound = ShmemInitStruct("regent_gate_bound", sizeof(Bound), &found);
+	shared = ShmemInitStruct("regent_gate_bound", sizeof(*shared), &found);
 	if (!found)
 	{
-		memset(bound, 0, sizeof(Bound));
-		bound->lock = &GetNamedLWLockTranche("regent_gate")->lock;
+		memset(shared, 0, sizeof(*shared));
+		shared->lock = &GetNamedLWLockTranche("regent_gate")->lock;
 	}
 }

@@ -107,6 +107,7 @@ commits_startup(void)
  * With remote_apply a commit also waits for its replay at the standbys, which the
  * agent does not see.  A wait that lasts says nothing about the disk here, so such
  * a commit is not counted.  When it has ended, it proves as much as any other.
+ * The same holds for one that waits for another region under a bound.
  */
 void
 commit_begins(void)
@@ -114,7 +115,7 @@ commit_begins(void)
 	if (commits == NULL || began_ns != 0 || is_agent())
 		return;
 	began_ns = boottime_ns();
-	counted = synchronous_commit != SYNCHRONOUS_COMMIT_REMOTE_APPLY;
+	counted = synchronous_commit != SYNCHRONOUS_COMMIT_REMOTE_APPLY && !waits_for_other_region();
 	if (counted)
 		__atomic_fetch_add(&commits->begun, 1, __ATOMIC_SEQ_CST);
 }

@@ -14,6 +14,15 @@
 
 extern void install_fence(void);
 
+/* Who makes a commit survive the loss of its region. */
+typedef enum Keeper
+{
+	KEEPER_NONE,				/* regent.durability does not ask for that */
+	KEEPER_GROUP,
+	KEEPER_UNION,
+	KEEPER_BOTH
+} Keeper;
+
 /*
  * The steps of a transaction, in their order.  Each may be NULL.  A listener can fail a transaction before its record,
  * but cannot let one pass a check.
@@ -22,6 +31,7 @@ typedef struct Listener
 {
 	void		(*before_read) (void);
 	void		(*before_commit) (void);	/* of any transaction: the last chance to write */
+	void		(*choose_keeper) (Keeper *keeper);	/* of a cross_region commit; it is KEEPER_GROUP at first */
 	void		(*before_check) (void); /* of a write */
 	void		(*before_record) (void);	/* it has passed the first check */
 	void		(*after_checks) (XLogRecPtr end);	/* must not fail; `end` is invalid if no standby needs it */
@@ -67,6 +77,41 @@ extern Asked lease_asked(void);
 
 extern XLogRecPtr confirmed_by(Asked asked);
 extern XLogRecPtr flushed_here(void);
+
+/* ---------- durability.c ---------- */
+
+/* From the listeners' before_check until their after_checks. */
+extern Keeper commit_keeper(void);
+extern bool is_exempt_from_durability(void);
+
+/* Up to where WAL is on every later primary, and in another region. */
+extern XLogRecPtr confirmed_across_regions(void);
+
+/* ---------- bound.c ---------- */
+
+#define RING 128
+
+/* What was acknowledged when.  It is in shared memory, and zero at first. */
+typedef struct Bound
+{
+	uint64		epoch;			/* the record is for this epoch and bound: with */
+	uint64		rpo_ns;			/* another one all earlier commits are old */
+	uint64		first;			/* all slots before this one are counted into old */
+	uint64		old;
+	uint64		recent[RING];
+} Bound;
+
+/*
+ * Notes the commit that ends at `end` as acknowledged, if all is `confirmed` that was acknowledged longer ago than
+ * `rpo`.  A new record takes everything up to `present_end` for that old.  Positions may be any numbers that grow.
+ * The caller holds a lock on the record, and has read the clock and `present_end` under it.
+ */
+extern bool pass_bound(Bound *bound, uint64 rpo, uint64 now, uint64 present_end, uint64 confirmed, uint64 end);
+
+/* ---------- wait.c ---------- */
+
+/* For a commit that is durable here, but cannot be acknowledged.  The caller holds interrupts. */
+extern void end_without_answer(const char *what, const char *why);
 
 /* ---------- restored.c ---------- */
 

@@ -5,6 +5,7 @@
  *	callers.c		the name of the standby behind each WAL sender
  *	confirm.c		up to where those standbys have flushed
  *	bound.c			acknowledgements in the mode "bounded"
+ *	durability.c	commits that must survive the loss of their region
  *	origin.c		tells an instance from a copy of its data directory
  *	restored.c		a database that was restored from a backup
  *	start.c			a standby that was started without its agent
@@ -49,6 +50,27 @@ extern int	listener_count;
 #define MOST_PLACES 55
 #define COUNT_SHIFT 56
 
+/* CrossRegion in coordinator/core/src/agent/confirmation/durability.rs. */
+typedef enum Obstacle
+{
+	OBSTACLE_NONE,
+	OBSTACLE_ASYNC,
+	OBSTACLE_ONE_REGION
+} Obstacle;
+
+/* What the agent says about commits that must survive their region.  An older agent says nothing. */
+typedef struct Promise
+{
+	uint64		remote_places;	/* none while the standbys that confirm need not be those that take over */
+	Obstacle	obstacle;
+	bool		is_known_by_all;	/* no instance that could take over would ignore the setting */
+} Promise;
+
+extern Promise lease_promise(void);
+
+/* The places that must confirm each commit itself, even under a bound. */
+extern uint64 lease_local_places(void);
+
 extern char *lease_file;
 
 extern void *map_page(const char *path, bool writable, struct stat *st);
@@ -71,6 +93,15 @@ extern Size bound_size(void);
 extern void bound_startup(void);
 extern bool acknowledge_within_bound(XLogRecPtr end);
 extern void acknowledge_unnoted(void);
+
+/* ---------- durability.c ---------- */
+
+extern void define_durability(void);
+extern void choose_durability(void);
+extern void require_lease_and_promise(void);
+extern void refuse_cross_region_prepare(void);
+extern void forget_durability(void);
+extern bool waits_for_other_region(void);
 
 /* ---------- origin.c ---------- */
 

@@ -57,10 +57,11 @@ before_commit(void)
 {
 	TELL_LISTENERS(before_commit);
 	write_for_agent();
+	choose_durability();
 	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
 	{
 		TELL_LISTENERS(before_check);
-		require_lease("commit");
+		require_lease_and_promise();
 		commit_begins();
 		TELL_LISTENERS(before_record);
 	}
@@ -87,6 +88,7 @@ at_transaction_event(XactEvent event, void *arg)
 			before_commit();
 			break;
 		case XACT_EVENT_PRE_PREPARE:
+			refuse_cross_region_prepare();
 			if (commits_are_gated())
 			{
 				require_lease("prepare");
@@ -102,6 +104,7 @@ at_transaction_event(XactEvent event, void *arg)
 				require_lease_to_acknowledge("commit", needed_by_standbys());
 				TELL_LISTENERS(after_checks, needed_by_standbys());
 			}
+			forget_durability();
 			wait_no_longer();
 			break;
 		case XACT_EVENT_PREPARE:
@@ -113,6 +116,7 @@ at_transaction_event(XactEvent event, void *arg)
 			break;
 		case XACT_EVENT_ABORT:
 			commit_ends(InvalidXLogRecPtr);
+			forget_durability();
 			wait_no_longer();
 			break;
 		default:

@@ -35,7 +35,10 @@ typedef struct Lease
 	uint64		life;			/* only for the agent */
 	uint64		places[MOST_PLACES];	/* FNV-1a of the standby's name; 0 = free */
 	uint64		moving_ns;		/* CLOCK_BOOTTIME; until then proxies hold new transactions */
-	char		reserved[LEASE_FILE_SIZE - 72 - 8 * MOST_PLACES];
+	uint64		promised_by;	/* incarnation of the agent that has written the next word */
+	uint64		promise;		/* places, from bit 56 on an Obstacle, and bit 63: see Promise in gate.h */
+	uint64		local_places;
+	char		reserved[LEASE_FILE_SIZE - 96 - 8 * MOST_PLACES];
 } Lease;
 
 StaticAssertDecl(offsetof(Lease, epoch) == 8, "lease layout: epoch");
@@ -46,6 +49,8 @@ StaticAssertDecl(offsetof(Lease, confirm) == 40, "lease layout: confirm");
 StaticAssertDecl(offsetof(Lease, confirm_too) == 48, "lease layout: confirm, too");
 StaticAssertDecl(offsetof(Lease, places) == 64, "lease layout: places");
 StaticAssertDecl(offsetof(Lease, moving_ns) == 504, "lease layout: moving");
+StaticAssertDecl(offsetof(Lease, promised_by) == 512, "lease layout: promised by");
+StaticAssertDecl(offsetof(Lease, local_places) == 528, "lease layout: local places");
 StaticAssertDecl(sizeof(Lease) == LEASE_FILE_SIZE, "lease layout: size");
 
 char	   *lease_file = NULL;
@@ -209,6 +214,28 @@ lease_rpo_ns(void)
 	uint64		rpo = lease == NULL ? 0 : __atomic_load_n(&lease->rpo_ns, __ATOMIC_ACQUIRE);
 
 	return rpo == PG_UINT64_MAX || rpo < NS_PER_MS ? 0 : rpo;
+}
+
+/* An older agent leaves these words as they were. */
+static bool
+has_promise(void)
+{
+	return lease != NULL &&
+		__atomic_load_n(&lease->promised_by, __ATOMIC_SEQ_CST) == __atomic_load_n(&lease->opened_by, __ATOMIC_SEQ_CST);
+}
+
+Promise
+lease_promise(void)
+{
+	uint64		word = has_promise() ? __atomic_load_n(&lease->promise, __ATOMIC_SEQ_CST) : 0;
+
+	return (Promise) {word & ((UINT64CONST(1) << MOST_PLACES) - 1), (Obstacle) (word >> COUNT_SHIFT & 0x7f), word >> 63};
+}
+
+uint64
+lease_local_places(void)
+{
+	return lease == NULL ? 0 : __atomic_load_n(&lease->local_places, __ATOMIC_SEQ_CST);
 }
 
 /* The place of the standby with that name (an FNV-1a); MOST_PLACES if it has none. */

@@ -130,6 +130,7 @@ install_fence(void)
 							NULL, &expected_wal_bytes, 0, 0, PG_INT32_MAX, PGC_SUSET,
 							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 
+	define_durability();
 	look_for_origin();
 	look_for_restore();
 	settle_start();

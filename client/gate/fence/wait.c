@@ -52,10 +52,17 @@ session_level(void)
  * read the change yet.
  *
  * remote_apply is left as it is: only a session that asks for that wait has it.
+ * A commit that must survive its region keeps PostgreSQL's wait too, which hides
+ * its rows, and gets that wait whatever the session has set.
  */
 void
 wait_instead_of_postgres(void)
 {
+	if (own_level == NO_LEVEL && waits_for_other_region())
+	{
+		own_level = synchronous_commit;
+		synchronous_commit = Max(synchronous_commit, SYNCHRONOUS_COMMIT_REMOTE_FLUSH);
+	}
 	if (own_level == NO_LEVEL && lease_rpo_ns() != 0 &&
 		synchronous_commit > SYNCHRONOUS_COMMIT_LOCAL_FLUSH && synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_APPLY)
 	{
@@ -90,6 +97,14 @@ is_probe(void)
 	return session_level() < SYNCHRONOUS_COMMIT_REMOTE_FLUSH && is_agent();
 }
 
+/* With --local-sync.  A session waives that as it would in the mode "sync". */
+static bool
+is_confirmed_locally(XLogRecPtr end)
+{
+	return XLogRecPtrIsInvalid(end) || session_level() < SYNCHRONOUS_COMMIT_REMOTE_FLUSH ||
+		confirmed_by((Asked) {lease_local_places(), 0}) >= end;
+}
+
 /*
  * Do the standbys have all that is required before a commit that ends at `end` is
  * acknowledged?  Under a bound, "yes" also records the commit as acknowledged.
@@ -101,10 +116,12 @@ is_probe(void)
 static bool
 is_confirmed(XLogRecPtr end)
 {
-	if (is_probe())
+	if (waits_for_other_region() && confirmed_across_regions() < end)
+		return false;
+	if (is_probe() && !waits_for_other_region())
 		return true;
 	if (lease_rpo_ns() != 0)
-		return acknowledge_within_bound(end);
+		return is_confirmed_locally(end) && acknowledge_within_bound(end);
 	if (XLogRecPtrIsInvalid(end))
 		return true;
 	acknowledge_unnoted();
@@ -129,6 +146,10 @@ errdetail_no_lease(bool confirmed)
 						 lease_file);
 	if (deadline == 0)
 		return errdetail("The gate was closed by the agent; the last epoch was " UINT64_FORMAT ".", lease_epoch());
+	if (now < deadline && !confirmed && waits_for_other_region())
+		return errdetail("It has regent.durability = cross_region, and is not confirmed in another region.");
+	if (now < deadline && !confirmed && lease_rpo_ns() != 0 && lease_local_places() != 0)
+		return errdetail("The standby in this region has not confirmed it, or another standby lacks older commits than the bound.");
 	if (now < deadline && !confirmed && lease_rpo_ns() != 0)
 		return errdetail("Commits that were acknowledged more than " UINT64_FORMAT " ms ago are not confirmed by every standby that may take over from this server.",
 						 lease_rpo_ns() / NS_PER_MS);
@@ -152,6 +173,20 @@ ends_behind_closed_gate(void)
 }
 
 /*
+ * Whether the wait for standbys has no time limit.  A commit that must survive its region has waited in PostgreSQL.  If
+ * that has ended before its standbys confirmed, it was cancelled.  The limit also applies when the group can no longer
+ * make the promise.
+ */
+static bool
+waits_like_postgres(XLogRecPtr end, bool *has_passed_postgres)
+{
+	if (!waits_for_other_region())
+		return lease_rpo_ns() != 0;
+	*has_passed_postgres |= confirmed_by(lease_asked()) >= end;
+	return *has_passed_postgres && lease_promise().obstacle == OBSTACLE_NONE;
+}
+
+/*
  * Returns true as soon as there is a lease and everything up to `end` is
  * confirmed, and false if that takes longer than regent.commit_wait.
  *
@@ -172,6 +207,7 @@ wait_for_lease(const char *what, bool durable, XLogRecPtr end, bool *confirmed)
 	uint64		began;
 	uint64		give_up;
 	bool		said = false;
+	bool		has_passed_postgres = false;
 
 	*confirmed = !durable || is_confirmed(end);
 	if (*confirmed && lease_is_open())
@@ -179,14 +215,20 @@ wait_for_lease(const char *what, bool durable, XLogRecPtr end, bool *confirmed)
 	if (!durable && ends_behind_closed_gate())
 		return false;
 
+	/* Every commit waits for a standby in this region, which is no news, and takes less than a latch can wait. */
+	began = boottime_ns();
+	while (durable && !is_confirmed_locally(end) && boottime_ns() - began < POLL_MS * NS_PER_MS)
+		pg_usleep(Max(100, (long) ((boottime_ns() - began) / 3000)));
+	if (durable && lease_local_places() != 0 && (*confirmed = is_confirmed(end)) && lease_is_open())
+		return true;
+
 	pg_atomic_fetch_add_u64(&counters->waits, 1);
 	count_for_agent(COUNTED_WAITS);
-	began = boottime_ns();
 	give_up = began + patience;
 	for (;;)
 	{
 		bool		open = lease_is_open();
-		bool		instead = durable && !*confirmed && open && lease_rpo_ns() != 0 && !QueryCancelPending;
+		bool		instead = durable && !*confirmed && open && waits_like_postgres(end, &has_passed_postgres) && !QueryCancelPending;
 
 		/* With a bound shorter than the way to a standby, short waits are normal and not logged. */
 		if (!said && (!instead || boottime_ns() >= began + patience))
@@ -297,7 +339,7 @@ require_lease(const char *what)
  * already has the statement's CommandComplete.
  */
 static void
-sever(const char *what, bool confirmed)
+sever(const char *what, bool was_confirmed, const char *why)
 {
 	pg_atomic_fetch_add_u64(&counters->severed, 1);
 	count_for_agent(COUNTED_SEVERED);
@@ -308,7 +350,13 @@ sever(const char *what, bool confirmed)
 	InterruptPending = true;
 	ereport(LOG_SERVER_ONLY,
 			(errmsg("regent gate: session ended without an answer: %s is durable, but could not be acknowledged", what),
-			 errdetail_no_lease(confirmed)));
+			 why ? errdetail_internal("%s", why) : errdetail_no_lease(was_confirmed)));
+}
+
+void
+end_without_answer(const char *what, const char *why)
+{
+	sever(what, false, why);
 }
 
 /* The second check: a lease and confirmation, or no answer.  The caller holds interrupts. */
@@ -319,11 +367,10 @@ require_lease_to_acknowledge(const char *what, XLogRecPtr end)
 
 #ifdef REGENT_GATE_MUTANT_ONE_CHECK
 	/* Only the tests build this: they must fail with a gate that checks only once. */
-	(void) sever;
 	(void) confirmed;
 	return;
 #endif
 	Invariant(InterruptHoldoffCount > 0 && CritSectionCount == 0);
 	if (!wait_for_lease(what, true, end, &confirmed))
-		sever(what, confirmed);
+		sever(what, confirmed, NULL);
 }

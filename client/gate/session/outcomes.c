@@ -36,6 +36,9 @@
 /* Ends the marker of a commit after which the proxy could not continue the session. */
 #define INCOMPLETE "?"
 
+/* Ends that of a commit which must survive its region.  An older gate takes it for incomplete. */
+#define CROSS_REGION "!"
+
 #define MOST_QUESTIONS 2000
 #define MOST_WAL_BYTES (UINT64CONST(256) * 1024 * 1024)
 
@@ -62,6 +65,7 @@ typedef struct Trace
 	uint64		committed_count;
 	uint64		recent;			/* bit N: committed_count - N has committed */
 	XLogRecPtr	committed_end;
+	XLogRecPtr	cross_region_end;
 	uint64		unknown_count;
 	char		receipts[64][MARKER_SIZE];	/* of the recent commits, by count modulo 64 */
 } Trace;
@@ -72,6 +76,7 @@ typedef struct Marker
 	Trace	   *trace;
 	uint64		count;
 	bool		is_complete;
+	bool		is_cross_region;
 	char		receipt[MARKER_SIZE];
 } Marker;
 
@@ -117,10 +122,11 @@ static void
 log_marker(bool is_transactional, bool is_complete)
 {
 	char		text[MARKER_SIZE];
+	const char *ending = !is_complete ? INCOMPLETE : commit_keeper() == KEEPER_GROUP ? CROSS_REGION : "";
 
 	if (!serves_proxy() || session_id[0] == '\0' || RecoveryInProgress())
 		return;
-	snprintf(text, sizeof(text), "%s/" UINT64_FORMAT "%s", session_id, ready_count, is_complete ? "" : INCOMPLETE);
+	snprintf(text, sizeof(text), "%s/" UINT64_FORMAT "%s", session_id, ready_count, ending);
 	log_text(text, is_transactional);
 	if (is_complete && write_receipt(text, sizeof(text)))
 		log_text(text, true);
@@ -135,7 +141,8 @@ mark_commit(void)
 {
 	bool		has_wal = !XLogRecPtrIsInvalid(XactLastRecEnd);
 
-	log_marker(true, !has_unreported_settings() && !has_unreported_pin());
+	/* The WAL does not tell whether another region of a union has a commit. */
+	log_marker(true, !has_unreported_settings() && !has_unreported_pin() && commit_keeper() <= KEEPER_GROUP);
 	if (!has_wal)
 		XactLastRecEnd = InvalidXLogRecPtr;
 }
@@ -178,7 +185,8 @@ visit_message(Search *search, xl_logical_message *message, TransactionId xid)
 	if (trace == NULL)
 		return;
 	if (message->transactional)
-		*(Marker *) hash_search(search->markers, &xid, HASH_ENTER, NULL) = (Marker) {xid, trace, count, *rest == '\0', ""};
+		*(Marker *) hash_search(search->markers, &xid, HASH_ENTER, NULL) =
+			(Marker) {xid, trace, count, *rest == '\0' || strcmp(rest, CROSS_REGION) == 0, strcmp(rest, CROSS_REGION) == 0, ""};
 	else
 		trace->unknown_count = count;
 }
@@ -195,6 +203,8 @@ visit_commit(Search *search, TransactionId xid, XLogRecPtr end)
 	marker->trace->recent = 1 | (distance < 64 ? marker->trace->recent << distance : 0);
 	marker->trace->committed_count = marker->count;
 	marker->trace->committed_end = end;
+	if (marker->is_cross_region)
+		marker->trace->cross_region_end = end;
 	strcpy(marker->trace->receipts[marker->count % 64], marker->receipt);
 	if (!marker->is_complete)
 		marker->trace->unknown_count = marker->count;
@@ -309,7 +319,7 @@ outcome_by_history(Position since, List *history)
 }
 
 static const char *
-outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr confirmed)
+outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr confirmed, XLogRecPtr across_regions)
 {
 	Trace	   *trace = hash_search(traces, &question->session, HASH_FIND, NULL);
 	Position	commit;
@@ -322,7 +332,7 @@ outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr c
 		return "unknown";
 	if (trace->committed_count < question->count)
 		return "absent";
-	if (trace->committed_end > confirmed)
+	if (trace->committed_end > confirmed || trace->cross_region_end > across_regions)
 		return "pending";
 	commit = (Position) {tliOfPointInHistory(trace->committed_end - 1, history), trace->committed_end};
 	if (is_itemized && trace->committed_count - question->count < 64)
@@ -383,6 +393,7 @@ answer_questions(void)
 {
 	List	   *history;
 	XLogRecPtr	confirmed;
+	XLogRecPtr	across_regions;
 	bool		is_final;
 	StringInfoData words;
 	ListCell   *cell;
@@ -394,13 +405,14 @@ answer_questions(void)
 		return "pending";
 	if (findings.ask == NULL || strcmp(findings.ask, ask) != 0)
 		renew_findings(history);
+	across_regions = confirmed_across_regions();
 	is_final = is_history_final(history, &confirmed);
 	if (!is_final && !is_tentative)
 		return "pending";
 	initStringInfo(&words);
 	foreach(cell, findings.questions)
 	{
-		const char *word = outcome_word(lfirst(cell), findings.traces, history, confirmed);
+		const char *word = outcome_word(lfirst(cell), findings.traces, history, confirmed, across_regions);
 
 		appendStringInfo(&words, "%s%s", words.len == 0 ? "" : " ", is_final ? word : tentative_word(lfirst(cell), word));
 	}
