@@ -26,8 +26,8 @@
 
 /* postgres_fdw keeps connections, but for each user mapping, and only for SQL of its own. */
 static const char *const stateless_libraries[] = {
-	"autoinc", "file_fdw", "insert_username", "lo", "moddatetime", "pg_buffercache", "pg_stat_statements", "pg_trgm",
-	"pgcrypto", "pgstattuple", "postgres_fdw", "regent_gate", "tcn", "uuid-ossp"
+	"autoinc", "file_fdw", "insert_username", "lo", "moddatetime", "pg_buffercache", "pg_cron", "pg_stat_statements",
+	"pg_trgm", "pgaudit", "pgcrypto", "pgstattuple", "postgis-3", "postgres_fdw", "regent_gate", "tcn", "uuid-ossp"
 };
 
 /* regent_proxy.stateless */
@@ -68,6 +68,14 @@ note_unknown_state(const char *name)
 	for (char *byte = cause; *byte != '\0'; byte++)
 		if (*byte < ' ' || *byte > '~')
 			*byte = '?';
+}
+
+/* IMMUTABLE functions of PostGIS copy this setting, with its credentials, into GDAL, where no RESET reaches it. */
+void
+classify_setting(const char *name)
+{
+	if (cause[0] == '\0' && pg_strcasecmp(name, "postgis.gdal_vsi_options") == 0)
+		strlcpy(cause, "postgis_raster", sizeof(cause));
 }
 
 /* Why the connection must go to no other client, or NULL. */

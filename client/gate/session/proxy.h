@@ -246,6 +246,7 @@ extern void watch_plans(void);
 extern const char *unknown_state(void);
 extern void classify_built_in(Oid function);
 extern void classify_language(const char *name);
+extern void classify_setting(const char *name);
 extern bool holds_resource(void);
 extern void watch_functions(void);
 extern void define_functions(void);

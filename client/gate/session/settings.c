@@ -109,7 +109,10 @@ find_changed(void)
 void
 note_custom_name(const char *name)
 {
-	if (name == NULL || strchr(name, '.') == NULL || custom_count == MOST_NAMES)
+	if (name == NULL || strchr(name, '.') == NULL)
+		return;
+	classify_setting(name);
+	if (custom_count == MOST_NAMES)
 		return;
 	for (int i = 0; i < custom_count; i++)
 		if (pg_strcasecmp(custom_names[i], name) == 0)

@@ -74,6 +74,7 @@ fn pgvector_works_when_loaded_at_its_first_use() {
 async fn packaged_extensions(site: &mut Site) -> anyhow::Result<()> {
     site.sql(HOME, JOBS)?;
     site.sql(HOME, SILENCE)?;
+    site.sql(HOME, "GRANT USAGE ON SCHEMA cron TO PUBLIC")?;
     let [owner, other] = [site.connect().await?, site.connect().await?];
     owner.run(PLACES).await?;
     owner.run("SET postgis.gdal_vsi_options = 'AWS_ACCESS_KEY_ID=mine'").await?;
@@ -107,6 +108,7 @@ async fn check_clients(
     other: &PlainSession,
 ) -> anyhow::Result<()> {
     check_postgis(owner, other).await?;
+    check_sharing(owner, other).await?;
     check_statistics(other, owner).await?;
     check_audit(site, primary, other).await
 }
@@ -127,6 +129,20 @@ async fn check_postgis(owner: &PlainSession, other: &PlainSession) -> anyhow::Re
         expect_value(other, "SELECT ST_Width(ST_MakeEmptyRaster(3, 3, 0, 0, 1))", "3").await?;
     }
     expect_shared(other, owner, NEAREST, "POINT(111319 6446276)").await
+}
+
+async fn check_sharing(owner: &PlainSession, other: &PlainSession) -> anyhow::Result<()> {
+    const BACKEND: &str = "SELECT pg_backend_pid()";
+    ensure!(owner.value(BACKEND).await? != other.value(BACKEND).await?, "GDAL may pass credentials on");
+    // These call volatile C functions, the last one in pgAudit's event trigger.
+    for (query, expected) in [
+        ("SELECT ST_NPoints(ST_GeneratePoints(ST_MakeEnvelope(0, 0, 1, 1), 5))", "5"),
+        ("SELECT cron.unschedule(cron.schedule('0 0 1 1 *', 'SELECT'))", "t"),
+        ("COMMENT ON TABLE places IS 'shared'", ""),
+    ] {
+        expect_shared(other, owner, query, expected).await?;
+    }
+    Ok(())
 }
 
 async fn check_statistics(first: &PlainSession, second: &PlainSession) -> anyhow::Result<()> {
