@@ -337,7 +337,7 @@ plan_pooled(Query *query, const char *source, int options, ParamListInfo params)
 {
 	bool		was_planning = is_planning;
 	Query	   *planned = with_carried_lastval(query);
-	PlannedStmt *plan;
+	PlannedStmt *volatile plan = NULL;
 
 	is_planning = true;
 	PG_TRY();
