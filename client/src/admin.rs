@@ -252,6 +252,14 @@ impl Client {
         self.connection.write(|attempt| wire::set_stopped(attempt, wish.clone())).await
     }
 
+    /// Lets a standby in the primary's region confirm every commit of a group in `bounded`, and take over first.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] names what exists; [`Error::Outdated`] and [`Error::Refused`] name what to upgrade first.
+    pub async fn set_local_sync(&self, group: &GroupName, is_on: bool) -> Result<Group, Error> {
+        self.connection.write(|attempt| wire::set_local_sync(attempt, (group.clone(), is_on))).await
+    }
+
     /// Changes the electorate of a group. Returns when the new electorate governs the group.
     ///
     /// # Errors

@@ -117,6 +117,7 @@ calls! {
     admin.set_paused(NewPause) -> Group;
     admin.set_stopped(Halt) -> Group;
     admin.set_electorate(NewElectorate) -> Group;
+    admin.set_local_sync((GroupName, bool)) -> Group;
     admin.set_mode(NewMode) -> Group;
     unions.create_union(NewUnion) -> Union;
     unions.change_union((UnionName, LayoutChange)) -> Union;

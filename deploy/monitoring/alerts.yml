@@ -174,7 +174,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentinstancetrouble'
 
       - alert: RegentCommitsUnprotected
-        expr: regent:problem_details{kind=~"primary_alone|degraded|mode_not_in_force|too_few_confirm"}
+        expr: regent:problem_details{kind=~"primary_alone|degraded|mode_not_in_force|too_few_confirm|no_local_standby"}
         for: 1m
         labels:
           severity: warning
@@ -214,7 +214,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentprocesstrouble'
 
       - alert: RegentUnionTrouble
-        expr: regent:separate_problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits|union_diverged|union_hazard|union_changing|union_home_waits|union_schema_stuck|union_schema_differs|union_table_outdated|union_numbers_collide|union_stranded|union_keep_limit"}
+        expr: regent:separate_problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits|union_diverged|union_bound_suspended|union_bound_too_short|union_hazard|union_changing|union_home_waits|union_schema_stuck|union_schema_differs|union_table_outdated|union_numbers_collide|union_stranded|union_keep_limit"}
         for: 2m
         labels:
           severity: warning

@@ -36,7 +36,7 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 60] = [
+pub const TABLE: [(&str, Rights); 61] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
@@ -56,6 +56,7 @@ pub const TABLE: [(&str, Rights); 60] = [
     ("regent.v1.Admin/SetDrained", OPERATORS),
     ("regent.v1.Admin/SetPaused", OPERATORS),
     ("regent.v1.Admin/SetStopped", OPERATORS),
+    ("regent.v1.Admin/SetLocalSync", OPERATORS),
     ("regent.v1.Admin/TransferLeader", OPERATORS),
     ("regent.v1.Admin/CreateGroup", ADMINS),
     ("regent.v1.Admin/DeleteGroup", ADMINS),

@@ -411,6 +411,14 @@ impl Admin for Service {
         Ok(Response::new(group.clone()))
     }
 
+    async fn set_local_sync(&self, request: Request<v1::SetLocalSyncRequest>) -> Reply<v1::Group> {
+        let wish = request.into_inner();
+        self.called(&format!("local sync: {}", wish.is_on)).await?;
+        let group = &mut self.inner().groups[0];
+        group.terms.get_or_insert_default().local_sync = wish.is_on;
+        Ok(Response::new(group.clone()))
+    }
+
     async fn set_stopped(&self, request: Request<v1::SetStoppedRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("stopped {}: {}", wish.instance, wish.stopped)).await?;

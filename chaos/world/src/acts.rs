@@ -146,7 +146,12 @@ impl World {
         let name = self.groups[group].clone();
         let Some(known) = peer.state.groups.get(&name) else { return };
         match check_change(known, peer.view.group(&name), mode, now) {
-            Ok(()) => self.propose(leader, Command::SetMode { group: name, mode, policy }),
+            Ok(()) => {
+                self.propose(leader, Command::SetMode { group: name.clone(), mode, policy });
+                if self.settings.local_sync && mode.rpo().is_some() {
+                    self.propose(leader, Command::SetLocalSync { group: name, is_on: true });
+                }
+            }
             Err(why) => self.say(|_| format!("refused: {why}")),
         }
     }

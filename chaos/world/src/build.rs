@@ -102,6 +102,7 @@ impl World {
             gate: None,
             confirm: Words::default(),
             rpo: None,
+            durability: Default::default(),
             said_open: false,
             renewal: Default::default(),
             receives: None,

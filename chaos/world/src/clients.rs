@@ -185,6 +185,7 @@ impl World {
                 judged.reads.known(epoch);
                 if let Some(row) = write.row {
                     judged.loss.acknowledged(row, slack, self.now);
+                    self.judge_durability(write.at, row);
                 }
                 self.tally.acknowledged[group] += 1;
                 self.write_answers(&write);

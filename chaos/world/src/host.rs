@@ -9,7 +9,7 @@ use crate::process::{Process, Work};
 use crate::words::{inst, insts, node, task as words_of};
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::agent::{
-    Agent, Durable, Effect, Event, Identity, Left, MOST_PLACES, Note, Renewal, Words, satisfied,
+    Agent, Durability, Durable, Effect, Event, Identity, Left, MOST_PLACES, Note, Renewal, Words, satisfied,
 };
 use regent_core::ids::{Epoch, InstanceName, Life, Lsn, NodeId};
 use regent_core::majority::vote::Reason;
@@ -44,6 +44,8 @@ pub struct Host {
     pub confirm: Words,
     /// Also in the lease file: the bound. These standbys must have flushed all commits that are older.
     pub rpo: Option<Duration>,
+    /// Also in the lease file.
+    pub durability: Durability,
     /// Whether the transcript says that the gate is open.
     pub said_open: bool,
     /// The last timeline that it received as a standby while every witness heard it, and since when without a
@@ -62,13 +64,17 @@ pub struct Host {
 impl Host {
     /// The highest position that enough standbys have flushed, by the rule that the gate was given.
     pub fn confirmed(&self) -> u64 {
+        self.confirmed_by(self.confirm)
+    }
+
+    pub fn confirmed_by(&self, words: Words) -> u64 {
         let places = self.durable.as_ref().map_or(&[][..], |kept| &kept.places);
         let said: Vec<u64> =
             places.iter().map(|name| self.postgres.said.get(name).copied().unwrap_or(0)).collect();
         let enough = |end: &u64| {
             let there = said.iter().take(MOST_PLACES).enumerate().filter(|(_, said)| **said >= *end);
             let confirmed = there.fold(0, |confirmed, (place, _)| confirmed | 1 << place);
-            self.confirm.0.into_iter().all(|word| satisfied(word, confirmed))
+            words.0.into_iter().all(|word| satisfied(word, confirmed))
         };
         [u64::MAX].iter().chain(&said).copied().filter(enough).max().unwrap_or(0)
     }
@@ -78,6 +84,9 @@ impl Host {
     pub fn acknowledges(&mut self, end: u64, epoch: Epoch, now: u64) -> bool {
         let (confirmed, now) = (self.confirmed(), self.clock.read(now));
         let Some(rpo) = self.rpo else { return confirmed >= end };
+        if self.confirmed_by(Words([self.durability.local, 0])) < end {
+            return false;
+        }
         let Postgres { bound, flushed, .. } = &mut self.postgres;
         let allowed = confirmed >= bound.must_have(epoch, rpo, Lsn(*flushed), now).0;
         if allowed {
@@ -152,7 +161,8 @@ impl World {
         self.hosts[who].renewal.follow(&mut effect);
         match effect {
             Effect::Persist(durable) => self.host_persists(who, *durable),
-            Effect::Open { epoch, deadline, confirm, rpo } => {
+            Effect::Open { epoch, deadline, confirm, rpo, durability } => {
+                self.hosts[who].durability = durability;
                 (self.hosts[who].confirm, self.hosts[who].rpo) = (confirm, rpo);
                 self.open_gate(who, epoch, deadline);
             }
@@ -377,6 +387,7 @@ impl World {
         self.kill_agent(who);
         self.hosts[who].postgres.stop();
         self.hosts[who].life.0 += 1;
+        self.hosts[who].durability = Durability::default();
         (self.hosts[who].confirm, self.hosts[who].rpo) = (Words::default(), None);
         self.close_gate(who);
     }

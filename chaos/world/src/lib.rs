@@ -29,6 +29,7 @@ mod chance;
 mod clients;
 mod clock;
 mod copies;
+mod durability;
 mod faults;
 mod forcing;
 pub mod history;

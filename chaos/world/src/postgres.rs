@@ -107,6 +107,8 @@ pub struct Postgres {
     pub source_dies: bool,
     /// It neither works nor answers, and does not die.
     pub hung: bool,
+    /// Its gate ignores `regent.durability`.
+    pub has_older_gate: bool,
     /// Its disk accepts no writes.
     pub disk_stuck: bool,
     /// It refuses the logins of its agent's probes, and serves its clients.
@@ -136,6 +138,7 @@ impl Postgres {
     /// An empty directory.
     pub fn new() -> Postgres {
         Postgres {
+            has_older_gate: false,
             role: Role::Preparing,
             was_primary: false,
             following: None,
@@ -202,6 +205,7 @@ impl Postgres {
             behind: BTreeMap::new(), // without this, the same standbys continue to confirm
             system_id: self.system_id,
             gate_armed: true,
+            knows_durability: self.role.runs().then_some(!self.has_older_gate),
             proxied: self.proxied,
             waits: Some(self.waits.clone()),
             room: matches!(self.files, Filed::Refused(_)).then_some(0),

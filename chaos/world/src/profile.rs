@@ -98,6 +98,8 @@ pub struct Profile {
     pub neighbours: bool,
     /// Whether PostgreSQL is stopped while the faults go on, and takes long for that.
     pub stops: bool,
+    /// Whether the first two instances share a region, and `bounded` has `--local-sync`.
+    pub local_sync: bool,
 }
 
 /// The default: everything at once. The other profiles list their differences from it, or from a profile that
@@ -117,6 +119,7 @@ const SWARM: Profile = Profile {
     restarts: false,
     neighbours: false,
     stops: false,
+    local_sync: false,
 };
 
 const SMALL: Profile = Profile {
@@ -227,6 +230,13 @@ const BOUNDED: Profile = Profile {
     ..SYNC
 };
 
+const LOCAL: Profile = Profile {
+    name: "local",
+    about: "bounded with --local-sync: the standby beside the primary has every acknowledged write while it is offered",
+    local_sync: true,
+    ..BOUNDED
+};
+
 const BOUNDED_FAILOVER: Profile = Profile {
     name: "bounded-failover",
     about: "in bounded, the region of the primary is lost, again and again",
@@ -277,7 +287,7 @@ const ABSENCES: Profile = Profile {
 
 impl Profile {
     /// The first is the default.
-    pub const ALL: [Profile; 19] = [
+    pub const ALL: [Profile; 20] = [
         SWARM,
         SMALL,
         FAILOVER,
@@ -297,6 +307,7 @@ impl Profile {
         RESTARTS,
         NEIGHBOURS,
         STOPS,
+        LOCAL,
     ];
 
     pub fn named(name: &str) -> Option<Profile> {

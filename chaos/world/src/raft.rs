@@ -341,6 +341,8 @@ fn entry(command: &Command) -> String {
         Command::Register { instance, .. } => format!("instance {}", inst(instance)),
         Command::SetLife { instance, life: Some(life), .. } => format!("life {life} of {}", inst(instance)),
         Command::SetLife { instance, life: None, .. } => format!("any life of {}", inst(instance)),
+        Command::SetLocalSync { is_on, .. } => format!("local sync: {is_on}"),
+        Command::NoteDurability { .. } => "all instances know regent.durability".to_owned(),
         Command::Begin { primary, .. } => format!("epoch 1 begins, primary {}", inst(primary)),
         Command::Recover { step, .. } => match step {
             RecoveryStep::Layout { is_two_regions } => format!("two regions: {is_two_regions}"),

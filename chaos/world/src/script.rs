@@ -228,6 +228,12 @@ impl World {
                 let (epoch, back) = (Epoch(number(epoch, "")), number(revision, "-back"));
                 self.propose_succession(epoch, back, succession, offer);
             }
+            ["local", "sync", "of", of, how @ ("on" | "off")] => {
+                self.ask_leader(Command::SetLocalSync { group: group(of), is_on: how == "on" })
+            }
+            ["gate", "of", who, "is", age @ ("old" | "new")] => {
+                self.postgres(who).has_older_gate = age == "old"
+            }
             ["mode", "of", of, ref how @ ..] => {
                 let (mode, policy) = mode(how);
                 self.set_mode(self.group_index(&group(of)), mode, policy);
@@ -237,6 +243,9 @@ impl World {
                 self.add_client(group, at(place), self.members[group][0], span(time));
             }
             ["status"] => self.status(),
+            ["expect", "cross_region", "at", who, outcome] => {
+                self.expect_cross_region(self.host(who), outcome)
+            }
             ["expect", ref what @ ..] => self.expect(what),
             _ => panic!("no such command: {words:?}"),
         }

@@ -109,7 +109,10 @@ fn group(chance: &mut Chance, profile: &Profile, regions: usize, farthest_ms: u6
         let region = if spread { order[number] } else { chance.index(regions) };
         (region, clock(chance))
     });
-    let instances: Vec<(usize, Clock)> = instances.collect();
+    let mut instances: Vec<(usize, Clock)> = instances.collect();
+    if profile.local_sync {
+        instances[1].0 = instances[0].0;
+    }
     let clients = (0..2).map(|_| (chance.index(regions), chance.of(&[20, 50, 100]) * MS)).collect();
     let mut terms = terms(chance, farthest_ms);
     let mut clients: Vec<(usize, u64)> = clients;
@@ -124,6 +127,7 @@ fn group(chance: &mut Chance, profile: &Profile, regions: usize, farthest_ms: u6
             Durability::Quorum => Mode::Quorum { count },
             Durability::Async | Durability::Sync => Mode::Sync { count },
         };
+        terms.has_local_sync = profile.local_sync;
         terms.policy = chance.of(&[Policy::Degrade, Policy::Proceed, Policy::Block, Policy::Block]);
     }
     let tags = if profile.tags { tags(chance, instances.len()) } else { Vec::new() };
@@ -160,6 +164,7 @@ fn settings(chance: &mut Chance, profile: &Profile) -> Settings {
         snapshots: if profile.plan == Plan::Swarm { chance.of(&[0, 100_000, 500_000]) } else { 0 },
         lives: true,
         neighbours: profile.neighbours,
+        local_sync: profile.local_sync,
         as_text: profile.plan == Plan::Swarm && chance.once_in(4),
     }
 }

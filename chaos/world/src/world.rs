@@ -114,6 +114,8 @@ pub struct Settings {
     pub lives: bool,
     /// A copy of each standby runs beside it, and the WAL archive never answers.
     pub neighbours: bool,
+    /// A change to `bounded` turns `--local-sync` on.
+    pub local_sync: bool,
 }
 
 impl Default for Settings {
@@ -129,6 +131,7 @@ impl Default for Settings {
             as_text: true,
             lives: false,
             neighbours: false,
+            local_sync: false,
         }
     }
 }

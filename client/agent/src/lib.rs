@@ -583,8 +583,8 @@ impl Shell {
         self.renewal.follow(&mut effect);
         self.readings.note(&effect, now());
         match effect {
-            Effect::Open { epoch, deadline, confirm, rpo } => {
-                self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo);
+            Effect::Open { epoch, deadline, confirm, rpo, durability } => {
+                self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo, durability);
             }
             Effect::Close => self.lease.close(),
             Effect::Moving { until: Some(until) } => {

@@ -407,6 +407,9 @@ pub struct Creation {
     /// only after a failover). Default: proceed in bounded, else block.
     #[arg(long, value_name = "POLICY")]
     pub policy: Option<Policy>,
+    /// In bounded mode, let a standby in the primary's region confirm every commit and take over first.
+    #[arg(long, requires = "mode")]
+    pub local_sync: bool,
     /// IDs of the voting nodes, separated by commas. Default: all nodes.
     #[arg(long, value_delimiter = ',', value_name = "NODE,...", value_parser = node_id)]
     pub electorate: Option<Vec<u64>>,
@@ -428,6 +431,12 @@ pub struct ModeChange {
     /// only after a failover). Default: no change.
     #[arg(long, value_name = "POLICY")]
     pub policy: Option<Policy>,
+    /// In bounded mode, let a standby in the primary's region confirm every commit and take over first.
+    #[arg(long)]
+    pub local_sync: bool,
+    /// Turn --local-sync off. Any other mode than bounded does that too.
+    #[arg(long, conflicts_with = "local_sync")]
+    pub no_local_sync: bool,
 }
 
 // A doc comment would become the description of the command with these options.

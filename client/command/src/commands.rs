@@ -24,6 +24,8 @@ use regent_status::view::{
 use regent_status::{page, words};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+const NOT_BOUNDED: &str = "--local-sync is only for --mode bounded";
+
 struct Run<'a, 'b> {
     client: Client,
     session: &'a mut Session<'b>,
@@ -284,7 +286,20 @@ impl<'b> Run<'_, 'b> {
         if options.two_regions {
             failover::expect_two_regions(&self.client).await?;
         }
-        let group = self.client.create_group(new).await?;
+        if options.local_sync && new.mode.and_then(Mode::rpo).is_none() {
+            return Err(Failure::Usage(NOT_BOUNDED.into()));
+        }
+        let mut group = self.client.create_group(new).await?;
+        if options.local_sync {
+            let name = group.name;
+            let changed = self.client.set_local_sync(&name, true).await;
+            if changed.is_err() {
+                self.session.remark(&format!(
+                    "regent: the group exists, but still needs `regent group set {name} --local-sync`"
+                ))?;
+            }
+            group = changed?;
+        }
         if options.two_regions
             && let Err(error) = self.client.set_two_regions(&group.name, true).await
         {
@@ -300,7 +315,7 @@ impl<'b> Run<'_, 'b> {
 
     async fn set(&mut self, group: GroupName, mode: ModeChange, terms: Terms) -> Outcome {
         let group = match (mode == ModeChange::default(), terms == Terms::default()) {
-            (false, true) => self.set_mode(group, mode).await?,
+            (false, true) => self.set_durability(group, mode).await?,
             (true, false) => {
                 let Terms { ttl_ms, suspicion_ms, max_promotion_lag, first } = terms;
                 let [ttl, suspicion] = [ttl_ms, suspicion_ms].map(|ms| ms.map(Duration::from_millis));
@@ -319,9 +334,26 @@ impl<'b> Run<'_, 'b> {
         self.session.answer(&GroupView::from(&group), words)
     }
 
+    /// The mode comes first, because `--local-sync` needs `bounded`.
+    async fn set_durability(&self, group: GroupName, change: ModeChange) -> Result<Group, Failure> {
+        let (is_on, is_off) = (change.local_sync, change.no_local_sync);
+        let change = ModeChange { local_sync: false, no_local_sync: false, ..change };
+        if !is_on && !is_off {
+            return self.set_mode(group, change).await;
+        }
+        let new_mode = change.mode.map(|mode| named(mode, change.sync_count, change.rpo));
+        if is_on && new_mode.is_some_and(|mode| mode.is_ok_and(|mode| mode.rpo().is_none())) {
+            return Err(Failure::Usage(NOT_BOUNDED.into()));
+        }
+        if change != ModeChange::default() {
+            self.set_mode(group.clone(), change).await?;
+        }
+        Ok(self.client.set_local_sync(&group, is_on).await?)
+    }
+
     /// Without a named mode, the count, the bound or the policy of the present one changes.
     async fn set_mode(&self, group: GroupName, change: ModeChange) -> Result<Group, Failure> {
-        let ModeChange { mode, sync_count, rpo, policy } = change;
+        let ModeChange { mode, sync_count, rpo, policy, .. } = change;
         let mode = match mode {
             Some(mode) => named(mode, sync_count, rpo).map_err(Failure::Usage)?,
             None => {

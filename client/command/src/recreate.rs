@@ -13,6 +13,9 @@ pub(super) fn commands(group: &Group, first: &InstanceName, nodes: usize) -> Vec
     if terms.mode.waits_for_standbys() {
         create += &format!(" --mode {} --policy {}", word(&terms.mode.to_string()), terms.policy);
     }
+    if terms.has_local_sync {
+        create += " --local-sync";
+    }
     if (terms.ttl, terms.suspicion) != (usual.ttl, usual.suspicion) {
         create +=
             &format!(" --ttl-ms {} --suspicion-ms {}", terms.ttl.as_millis(), terms.suspicion.as_millis());

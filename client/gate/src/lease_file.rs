@@ -20,7 +20,12 @@
 //!        64  u64  name at place 0  64-bit FNV-1a of the instance's name; 0: no instance yet;
 //!                                  and so on for 55 places
 //!       504  u64  moving           ns of CLOCK_BOOTTIME; until then proxies hold new transactions
-//!       512  ..   zero, up to 4096
+//!       512  u64  promised by      incarnation of the agent that wrote the next word; an older one leaves both
+//!       520  u64  promise          for cross-region commits: bit n, below 55, for a standby in another region;
+//!                                  bits 56 to 62: 1 in `async`, 2 without an instance in another region;
+//!                                  bit 63: every instance that may take over knows such commits
+//!       528  u64  local            the places that must have each commit itself, even with an rpo
+//!       536  ..   zero, up to 4096
 //! ```
 //!
 //! The places have the names under which standbys stream, which also have a life (`names.rs` in the agent). A place goes to
@@ -52,7 +57,7 @@ use memmap2::{MmapOptions, MmapRaw};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
 use nix::time::{ClockId, clock_gettime};
-use regent_core::agent::{MOST_PLACES, Words};
+use regent_core::agent::{CrossRegion, Durability, MOST_PLACES, Words};
 use regent_core::ids::Life;
 use thiserror::Error;
 
@@ -75,7 +80,10 @@ struct Page {
     life: AtomicU64,
     places: [AtomicU64; MOST_PLACES],
     moving: AtomicU64,
-    reserved: [u8; SIZE as usize - 72 - 8 * MOST_PLACES],
+    promised_by: AtomicU64,
+    promise: AtomicU64,
+    local: AtomicU64,
+    reserved: [u8; SIZE as usize - 96 - 8 * MOST_PLACES],
 }
 
 // `client/gate/fence/lease.c` asserts the same for the other side.
@@ -87,6 +95,8 @@ const _: () = {
     assert!(std::mem::offset_of!(Page, confirm) == 40);
     assert!(std::mem::offset_of!(Page, places) == 64);
     assert!(std::mem::offset_of!(Page, moving) == 504);
+    assert!(std::mem::offset_of!(Page, promised_by) == 512);
+    assert!(std::mem::offset_of!(Page, local) == 528);
     assert!(std::mem::size_of::<Page>() == SIZE as usize);
 };
 
@@ -267,6 +277,9 @@ impl LeaseFile {
             (&to.opened_by, &from.opened_by),
             (&to.life, &from.life),
             (&to.moving, &from.moving),
+            (&to.promised_by, &from.promised_by),
+            (&to.promise, &from.promise),
+            (&to.local, &from.local),
         ];
         let confirm = to.confirm.iter().zip(&from.confirm);
         for (to, from) in words.into_iter().chain(confirm).chain(to.places.iter().zip(&from.places)) {
@@ -290,10 +303,17 @@ impl LeaseFile {
         places: &[String],
         confirm: Words,
         rpo: Option<Duration>,
+        durability: Durability,
     ) {
-        self.set_rpo(rpo);
+        let (page, promise) = (self.page(), promise_word(durability));
+        // What is promised less comes before the confirmers change, and what is promised more after that.
+        page.promise.fetch_and(promise | u64::MAX << MOST_PLACES, SeqCst);
         self.name_places(places);
+        page.local.store(durability.local, SeqCst);
+        self.set_rpo(rpo);
         self.set_confirm(confirm);
+        page.promise.store(promise, SeqCst);
+        page.promised_by.store(self.incarnation, SeqCst);
         self.open_until(epoch, deadline_ns);
     }
 
@@ -382,6 +402,15 @@ impl LeaseFile {
         // accessed in it is atomic.
         unsafe { &*self.page.as_ptr().cast::<Page>() }
     }
+}
+
+fn promise_word(durability: Durability) -> u64 {
+    let cross_region = match durability.cross_region {
+        CrossRegion::Through(places) => places,
+        CrossRegion::Async => 1 << 56,
+        CrossRegion::OneRegion => 2 << 56,
+    };
+    cross_region | u64::from(durability.is_known_by_all) << 63
 }
 
 /// The deadline in a lease file, for a process that is not its agent. 0 if the gate is closed.

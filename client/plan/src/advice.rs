@@ -32,6 +32,9 @@ pub fn settings(design: &Design, network: &Network, courses: &[&Course]) -> Vec<
         if terms.mode != default.mode {
             options.push(format!("--mode '{}' --policy {}", terms.mode, terms.policy));
         }
+        if terms.has_local_sync {
+            options.push("--local-sync".to_owned());
+        }
         if (terms.ttl, terms.suspicion) != (default.ttl, default.suspicion) {
             options.push(format!(
                 "--ttl-ms {} --suspicion-ms {}",

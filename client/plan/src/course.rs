@@ -202,6 +202,7 @@ fn lost(setting: &Setting, before: &State, successor: Option<usize>, damage: &Da
     let is_in_force = setting.group.present.as_ref().is_none_or(|present| present.is_in_force);
     let is_promised = mode.waits_for_standbys() && is_in_force && left.len() >= setting.must_answer(before);
     match mode.rpo() {
+        Some(_) if is_promised && setting.is_local_confirmer(before.primary, next) => Lost::Nothing,
         Some(bound) if is_promised => Lost::Bounded(bound),
         None if is_promised => Lost::Nothing,
         _ => {

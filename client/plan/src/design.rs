@@ -71,6 +71,7 @@ pub struct Group {
     /// Without it, all nodes govern the group.
     pub electorate: Option<Vec<Member>>,
     pub mode: Mode,
+    pub has_local_sync: bool,
     /// The terms that are chosen. The others are those of a new group, or those that the distances need.
     pub policy: Option<Policy>,
     pub ttl: Option<Duration>,
@@ -220,6 +221,7 @@ impl Group {
             burst: None,
             electorate: None,
             mode: Mode::Async,
+            has_local_sync: false,
             policy: None,
             ttl: None,
             suspicion: None,

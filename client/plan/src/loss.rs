@@ -152,6 +152,7 @@ impl<'a> Setting<'a> {
             .with_suspicion(group.suspicion.unwrap_or(default.suspicion).max(default.ttl))
             .with_policy(group.policy.unwrap_or(default.policy))
             .with_max_promotion_lag(group.max_promotion_lag.unwrap_or(default.max_promotion_lag));
+        setting.terms.has_local_sync = group.has_local_sync && group.mode.rpo().is_some();
         Ok(setting)
     }
 
@@ -245,6 +246,11 @@ impl<'a> Setting<'a> {
         round_trip.as_secs_f64() * self.group.writes.unwrap_or_default() <= self.terms.most_lag() as f64
     }
 
+    /// Whether `--local-sync` would make that standby confirm every commit, and take over first.
+    pub fn is_local_confirmer(&self, primary: usize, standby: usize) -> bool {
+        self.terms.has_local_sync && self.region(standby) == self.region(primary)
+    }
+
     /// A primary with its lease, and its choice among the standbys. Members of a former succession keep their
     /// order. Other regions come before its own, and where a few standbys confirm they are the nearest.
     fn settle(&self, primary: usize, former: &[usize], damage: Damage) -> Result<State, Stop> {
@@ -270,7 +276,10 @@ impl<'a> Setting<'a> {
         succession.retain(|standby| {
             self.is_fit(*standby) && (few_confirm || self.keeps_up(primary, *standby, &damage))
         });
+        let local = succession.iter().position(|standby| self.is_local_confirmer(primary, *standby));
+        let local = local.map(|place| succession.remove(place));
         succession.truncate(if few_confirm { mode.count() } else { usize::MAX });
+        succession.splice(..0, local);
         Ok(State { damage, primary, writers: vec![primary], standbys, succession })
     }
 
@@ -356,7 +365,10 @@ impl<'a> Setting<'a> {
         let time = self.takeover(vote, first_commit).failover(self.terms.suspicion, gathers);
         let is_usual = before.damage == Damage::default() && state.damage.cuts.is_empty();
         let has_lost_follower = followers.iter().any(|follower| !state.standbys.contains(follower));
-        let gap = match place {
+        // Witnesses do not vote for a local standby that is lost with its primary.
+        let gap = match place
+            - usize::from(place > 0 && self.is_local_confirmer(before.primary, before.succession[0]))
+        {
             _ if budget::needs_standby(&self.terms) && has_lost_follower => {
                 Gap::measured(UNTIL_RECORDED, time)
             }
@@ -459,23 +471,23 @@ impl<'a> Setting<'a> {
 
     pub fn commit(&self, state: &State) -> Commit {
         let mode = self.terms.mode;
-        let confirmers = self.confirmers(state);
-        let round_trips =
-            confirmers.iter().filter_map(|standby| self.between(state.primary, *standby, &state.damage));
+        let way = |standby: &usize| self.between(state.primary, *standby, &state.damage);
+        let (local, distant): (Vec<usize>, Vec<usize>) = self
+            .confirmers(state)
+            .iter()
+            .partition(|standby| self.is_local_confirmer(state.primary, **standby));
+        let usual = local.iter().filter_map(way).max().unwrap_or_default();
+        let round_trips = distant.iter().filter_map(way);
         let mut round_trips: Vec<Duration> = round_trips.collect();
         round_trips.sort_unstable();
         round_trips.truncate(mode.count());
         let round_trip = round_trips.last().copied().unwrap_or_default();
         match mode.rpo() {
             None => Commit { usual: round_trip, longest: round_trip, passing: 1.0 },
-            Some(bound) if round_trip <= bound => {
-                Commit { usual: Duration::ZERO, longest: Duration::ZERO, passing: 1.0 }
+            Some(bound) if round_trip <= bound => Commit { usual, longest: usual, passing: 1.0 },
+            Some(bound) => {
+                Commit { usual, longest: round_trip, passing: bound.div_duration_f64(bound + round_trip) }
             }
-            Some(bound) => Commit {
-                usual: Duration::ZERO,
-                longest: round_trip,
-                passing: bound.div_duration_f64(bound + round_trip),
-            },
         }
     }
 }

@@ -370,7 +370,8 @@ pub fn terms(group: &Group) -> String {
 
 fn mode(terms: &Terms) -> String {
     let Terms { mode, policy, .. } = terms;
-    if mode.waits_for_standbys() { format!("{mode} or {policy}") } else { mode.to_string() }
+    let local = if terms.has_local_sync { ", local sync" } else { "" };
+    if mode.waits_for_standbys() { format!("{mode} or {policy}{local}") } else { mode.to_string() }
 }
 
 fn instances(status: &GroupStatus, processes: &Processes) -> Table {

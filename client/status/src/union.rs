@@ -42,6 +42,12 @@ struct LayoutView {
     hub: Option<String>,
     direct: Vec<[String; 2]>,
     keep_bytes: u64,
+    /// `None` if the union is unbounded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rpo_ms: Option<u128>,
+    /// `block` or `degrade`, with a bound.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<&'static str>,
     shares_all: bool,
     /// For each region: `active`, `copying`, `catching_up` or `leaving`.
     states: BTreeMap<String, &'static str>,
@@ -153,6 +159,8 @@ impl LayoutView {
             hub: layout.topology.hub.map(|hub| union.region(hub)),
             direct: layout.topology.direct.iter().map(|pair| pair.map(|end| union.region(end))).collect(),
             keep_bytes: layout.keep_bytes(),
+            rpo_ms: layout.bound.map(|bound| bound.rpo.as_millis()),
+            policy: layout.bound.map(|bound| if bound.blocks { "block" } else { "degrade" }),
             shares_all: layout.shares_all,
             states: union
                 .members
@@ -180,6 +188,9 @@ pub fn layout_lines(overview: &UnionOverview) -> String {
         view.home,
         bytes(view.keep_bytes)
     );
+    if let Some((rpo, policy)) = view.rpo_ms.zip(view.policy) {
+        text += &format!("Loss of a region: bounded {rpo}ms or {policy}\n");
+    }
     if view.shares_all {
         let newest = view.schema_versions.values().max().unwrap_or(&0);
         text += &format!("Tables and migrations are shared. Schema version: {newest}");

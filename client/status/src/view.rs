@@ -125,6 +125,8 @@ pub struct GroupView {
     suspicion_ms: u64,
     mode: String,
     policy: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    local_sync: bool,
     max_promotion_lag_bytes: u64,
     first: Option<String>,
     instance_names: Vec<String>,
@@ -394,6 +396,7 @@ impl From<&Group> for GroupView {
             suspicion_ms: millis(group.terms.suspicion),
             mode: group.terms.mode.to_string(),
             policy: group.terms.policy.to_string(),
+            local_sync: group.terms.has_local_sync,
             max_promotion_lag_bytes: group.terms.max_promotion_lag,
             first: group.first.as_ref().map(ToString::to_string),
             instance_names: group.instances.keys().map(ToString::to_string).collect(),

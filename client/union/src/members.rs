@@ -66,6 +66,8 @@ impl Database {
             "removed": Vec::from_iter(layout.removed.keys()),
             "links": layout.topology.hub.map(|_| Vec::from_iter(links)),
             "keep_bytes": layout.keep_bytes(),
+            "rpo_ms": layout.bound.map(|bound| bound.rpo.as_millis()),
+            "blocks": layout.bound.is_some_and(|bound| bound.blocks),
         });
         self.call("configure", &settings.to_string()).await.map(drop)
     }

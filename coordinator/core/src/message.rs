@@ -82,6 +82,9 @@ pub struct Report {
     pub system_id: Option<u64>,
     /// Whether PostgreSQL has confirmed that the gate is loaded and reads the lease file.
     pub gate_armed: bool,
+    /// Whether that gate knows `regent.durability`. `None` if the agent cannot ask it.
+    #[serde(default)]
+    pub knows_durability: Option<bool>,
     /// The primary's offer for the succession, in all modes but `async`.
     pub offer: Option<Offer>,
     /// This standby no longer receives from a primary of any epoch below this one, and `position` was read

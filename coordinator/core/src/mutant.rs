@@ -46,6 +46,14 @@ macro_rules! mutants {
 }
 
 mutants! {
+    // Durability by transaction and by place.
+    NeighborCountsAsRemote: "A standby in the primary's region is enough for a cross-region commit.",
+    CrossRegionBeforeInForce: "A cross-region commit is acknowledged while the succession may still be that of async.",
+    CrossRegionByOneStandby: "A cross-region commit is acknowledged before every standby that may take over has it.",
+    OlderGateTakesOver: "An instance that ignores regent.durability may take over.",
+    LocalStandbyNotAwaited: "With --local-sync, commits do not wait for the standby in the primary's region.",
+    LocalStandbyLast: "With --local-sync, a distant standby stays ahead of the local one in the succession.",
+    LostNeighborNamed: "A witness votes for a standby that has fallen silent together with its primary.",
     // Forced failovers and two regions.
     SealedGroupPromises: "A witness goes on promising and voting in a group that is sealed for a forced failover.",
     LeaseNotOutlasted: "A forced failover names its primary as soon as the witnesses have confirmed the seal.",

@@ -82,6 +82,8 @@ pub fn subject(command: &Command) -> Subject {
         }
         Command::SetSuccession { group, .. } => format!("group {group}: the succession changes"),
         Command::SetMode { group, .. } => format!("group {group}: the mode changes"),
+        Command::SetLocalSync { group, .. } => format!("group {group}: --local-sync changes"),
+        Command::NoteDurability { group } => format!("group {group}: all instances know regent.durability"),
         Command::SetDesiredElectorate { group, .. } => format!("group {group}: the electorate shall change"),
         Command::SetDrained { region, .. } => format!("region {region} is drained, or no longer"),
         Command::Record { certificate, .. } => {

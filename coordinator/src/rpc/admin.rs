@@ -15,10 +15,11 @@ use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use regent_core::ids::{GroupName, NodeId};
 use regent_core::log::command::Command;
-use regent_core::log::level::{Outdated, check_agents};
+use regent_core::log::level::{Level, Outdated, check_agents};
 use regent_core::log::replication::{Policy, check_change};
 use regent_core::log::state::{Group, Rejected, State};
 use regent_core::majority::quorum::Electorate;
+use regent_core::message::Report;
 use regent_proto::api::{
     self, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Removal,
     RestartOrder, SwitchoverOrder,
@@ -209,6 +210,15 @@ impl Admin for Service {
         match self.turn(request, Halt::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.set_stopped(request).await),
             Turn::Here(wish, deadline) => reply(self.halt(wish, deadline).await?),
+        }
+    }
+
+    async fn set_local_sync(&self, request: Request<v1::SetLocalSyncRequest>) -> Reply<v1::Group> {
+        match self.turn(request, <(GroupName, bool)>::try_from).await? {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.set_local_sync(request).await),
+            Turn::Here((group, is_on), deadline) => {
+                reply(self.change_local_sync(group, is_on, deadline).await?)
+            }
         }
     }
 
@@ -419,6 +429,33 @@ impl Service {
         };
         self.node.ask(check).await.map_err(stopping)??;
         self.write(Command::SetMode { group: group.clone(), mode, policy }, deadline).await?;
+        self.group(&group)
+    }
+
+    /// An older agent or gate would not wait for the local standby. One that joins later cannot take over.
+    async fn change_local_sync(
+        &self,
+        group: GroupName,
+        is_on: bool,
+        deadline: Instant,
+    ) -> Result<Group, Status> {
+        let known = self.group(&group)?;
+        let older = move |knowledge: &Knowledge, now| {
+            let view = knowledge.view.group(&known.name);
+            let is_older =
+                |report: &&Report| report.level < Level::NINTH || report.knows_durability == Some(false);
+            Vec::from_iter(
+                view.all_fresh(&known, now).filter(is_older).map(|report| report.instance.to_string()),
+            )
+        };
+        let older = self.node.ask(older).await.map_err(stopping)?;
+        if is_on && !older.is_empty() {
+            return Err(Status::failed_precondition(format!(
+                "--local-sync needs a later agent or gate on {}: upgrade both, and restart PostgreSQL",
+                older.join(", ")
+            )));
+        }
+        self.write(Command::SetLocalSync { group: group.clone(), is_on }, deadline).await?;
         self.group(&group)
     }
 

@@ -69,6 +69,7 @@ without_secrets! {
     SetTermsRequest { group, ttl_ms, suspicion_ms, max_promotion_lag, first }
     SetRemovedRequest { group, instance, removed }
     SetPausedRequest { group, paused, lasts_ms }
+    SetLocalSyncRequest { group, is_on }
     SetStoppedRequest { group, instance, stopped }
     TransferLeaderRequest { to }
     AddNodeRequest { address }
@@ -78,7 +79,7 @@ without_secrets! {
     DeleteUnionRequest { union }
     ShareTableRequest { union, table, columns, first_claims, dry_run }
     UnshareTableRequest { union, table }
-    ChangeUnionRequest { union, action, group, database, source, home, hub, direct, keep_bytes }
+    ChangeUnionRequest { union, action, group, database, source, home, hub, direct, keep_bytes, rpo_us, blocks }
 }
 
 /// Without the values and keys of rows, which are the users' data.

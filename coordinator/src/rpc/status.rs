@@ -325,6 +325,7 @@ mod tests {
             streaming: !leads,
             position: Some(v1::Position::default()),
             gate_armed: true,
+            knows_durability: None,
             ..Default::default()
         };
         report.try_into().unwrap()

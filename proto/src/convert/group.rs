@@ -33,6 +33,8 @@ impl From<Terms> for v1::Terms {
             // The first release knows no other policy, and would end its stream.
             policy: if proceeds { Policy::Block } else { terms.policy }.to_string(),
             proceeds,
+            local_sync: terms.has_local_sync,
+            knows_durability: terms.knows_durability,
         }
     }
 }
@@ -40,7 +42,9 @@ impl From<Terms> for v1::Terms {
 impl TryFrom<v1::Terms> for Terms {
     type Error = ConvertError;
     fn try_from(terms: v1::Terms) -> Result<Terms, ConvertError> {
-        Ok(Terms::default()
+        let mut usual = Terms::default();
+        (usual.has_local_sync, usual.knows_durability) = (terms.local_sync, terms.knows_durability);
+        Ok(usual
             .with_ttl(span("ttl_us", terms.ttl_us)?)
             .with_suspicion(span("suspicion_us", terms.suspicion_us)?)
             .with_mode(mode("mode", &terms.mode)?)

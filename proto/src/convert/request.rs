@@ -13,6 +13,7 @@ use crate::api::{
     PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,
 };
 use crate::v1;
+use regent_core::ids::GroupName;
 use regent_core::planned::switchover::MOST_WAIT;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -289,6 +290,19 @@ impl TryFrom<v1::SetStoppedRequest> for Halt {
     fn try_from(wish: v1::SetStoppedRequest) -> Result<Halt, ConvertError> {
         let (group, instance) = (name("group", wish.group)?, name("instance", wish.instance)?);
         Ok(Halt { group, instance, stopped: wish.stopped })
+    }
+}
+
+impl From<(GroupName, bool)> for v1::SetLocalSyncRequest {
+    fn from((group, is_on): (GroupName, bool)) -> v1::SetLocalSyncRequest {
+        v1::SetLocalSyncRequest { group: group.into(), is_on }
+    }
+}
+
+impl TryFrom<v1::SetLocalSyncRequest> for (GroupName, bool) {
+    type Error = ConvertError;
+    fn try_from(wish: v1::SetLocalSyncRequest) -> Result<(GroupName, bool), ConvertError> {
+        Ok((name("group", wish.group)?, wish.is_on))
     }
 }
 

@@ -7,7 +7,7 @@ use super::union::{MAX_REASONS, database, region_number};
 use crate::api::{UnionOperation, UnionOverview, UnionRoute, UnionRoutes};
 use crate::v1;
 use regent_core::ids::{Revision, UnionName};
-use regent_core::union::layout::{Layout, LayoutChange, Removed, Stage, Topology};
+use regent_core::union::layout::{Bound, Layout, LayoutChange, Removed, Stage, Topology};
 use regent_core::union::question::Operation;
 use regent_core::union::report::{DatabaseReport, Standing};
 use regent_core::union::{FORMAT, KEY_STEP, MEMBERS, RegionNumber};
@@ -32,9 +32,21 @@ fn wire_topology(topology: Topology) -> (Option<u32>, Vec<u32>) {
     (topology.hub.map(u32::from), topology.direct.into_iter().flatten().map(u32::from).collect())
 }
 
+impl From<Bound> for v1::UnionBound {
+    fn from(Bound { rpo, blocks }: Bound) -> v1::UnionBound {
+        v1::UnionBound { rpo_us: super::field::micros(rpo), blocks }
+    }
+}
+
+impl From<v1::UnionBound> for Bound {
+    fn from(v1::UnionBound { rpo_us, blocks }: v1::UnionBound) -> Bound {
+        Bound { rpo: std::time::Duration::from_micros(rpo_us), blocks }
+    }
+}
+
 impl From<Layout> for v1::UnionLayout {
     fn from(layout: Layout) -> v1::UnionLayout {
-        let Layout { home, stages, removed, topology, keep_bytes, shares_all, rank, former_revisions } =
+        let Layout { home, stages, removed, topology, keep_bytes, bound, shares_all, rank, former_revisions } =
             layout;
         let leaving = stages.iter().filter(|(_, stage)| **stage == Stage::Leaving);
         let leaving = leaving.map(|(region, _)| u32::from(*region)).collect();
@@ -59,6 +71,7 @@ impl From<Layout> for v1::UnionLayout {
             hub,
             direct,
             keep_bytes,
+            bound: bound.map(Into::into),
             shares_all,
             rank,
             former_revisions,
@@ -73,6 +86,7 @@ impl TryFrom<v1::UnionLayout> for Layout {
             home: wire.home.map(|home| region_number("home", home)).transpose()?,
             topology: topology(wire.hub, wire.direct)?,
             keep_bytes: wire.keep_bytes,
+            bound: wire.bound.map(Into::into),
             shares_all: wire.shares_all,
             rank: wire.rank,
             former_revisions: wire.former_revisions,
@@ -122,6 +136,17 @@ impl From<(UnionName, LayoutChange)> for v1::ChangeUnionRequest {
                 ("topology", Self { hub, direct, ..blank })
             }
             LayoutChange::Keep { bytes } => ("keep", Self { keep_bytes: bytes, ..blank }),
+            LayoutChange::Bound(bound) => {
+                let bound = bound.map(v1::UnionBound::from);
+                (
+                    "bound",
+                    Self {
+                        rpo_us: bound.map(|of| of.rpo_us),
+                        blocks: bound.is_some_and(|of| of.blocks),
+                        ..blank
+                    },
+                )
+            }
             LayoutChange::Dissolve => ("dissolve", blank),
         };
         Self { action: action.to_owned(), ..request }
@@ -142,9 +167,12 @@ impl TryFrom<v1::ChangeUnionRequest> for (UnionName, LayoutChange) {
             "keep" => {
                 LayoutChange::Keep { bytes: number("keep_bytes", request.keep_bytes, (1 << 20)..=(1 << 50))? }
             }
+            "bound" => LayoutChange::Bound(
+                request.rpo_us.map(|rpo_us| v1::UnionBound { rpo_us, blocks: request.blocks }.into()),
+            ),
             "dissolve" => LayoutChange::Dissolve,
             other => {
-                let expected = "found, add, leave, remove, home, topology, keep or dissolve";
+                let expected = "found, add, leave, remove, home, topology, keep, bound or dissolve";
                 return Err(ConvertError::new("action", expected, quoted(other)));
             }
         };

@@ -74,6 +74,8 @@ pub struct Loss {
     left: Vec<Tail>,
     rows: Vec<Row>,
     kept: Kept,
+    /// Writes with `regent.durability = cross_region`.
+    kept_across_regions: Kept,
     /// How often an heir brought back writes that an earlier change had lost.
     pub returns: u64,
 }
@@ -88,9 +90,14 @@ impl Loss {
         }
     }
 
+    pub fn acknowledged_across_regions(&mut self, row: Row, now: u64) {
+        self.kept_across_regions.add(row, 0, now);
+    }
+
     /// The log changed the mode to `async`. Earlier writes lose their promise.
     pub fn mode_loosened(&mut self) {
         self.kept.clear();
+        self.kept_across_regions.clear();
     }
 
     /// A gate opens in a new epoch. `lineage` holds the timelines of its instance, and the last one reaches
@@ -103,7 +110,7 @@ impl Loss {
             *from = reached.max(*from);
         }
         self.returns += u64::from(returned);
-        let lost = self.kept.take_lost(lineage, end);
+        let lost = self.kept.take_lost(lineage, end).or(self.kept_across_regions.take_lost(lineage, end));
         found.demand(Theorem::LossIsAccounted, lost.is_none(), |names| {
             let Some((Row { branch, end }, age)) = lost else { return String::new() };
             let (timeline, age) = (branch.timeline, age / MS);

@@ -117,6 +117,9 @@ impl Check<'_> {
         if cluster.policy.is_some() && !mode.waits_for_standbys() {
             self.report("policy", "in async, commits wait for no standby: remove it, or set mode");
         }
+        if cluster.local_sync && mode.rpo().is_none() {
+            self.report("local_sync", "it is only for mode = \"bounded\": remove it, or set that mode");
+        }
         for group in cluster.first_primaries().keys() {
             let hosts: Vec<_> =
                 cluster.running(Program::Agent).filter(|host| cluster.group_of(host) == *group).collect();

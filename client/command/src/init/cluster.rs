@@ -56,6 +56,8 @@ pub struct Cluster {
     pub layout: Layout,
     pub mode: Option<String>,
     pub policy: Option<Policy>,
+    #[serde(default)]
+    pub local_sync: bool,
     pub hosts: Vec<Host>,
     pub memory: Option<Memory>,
     pub max_connections: Option<u64>,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use toml_edit::{DocumentMut, InlineTable, Item, Value, value};
 
 pub const KEY: &str = "drill_of";
-const INHERITED: [&str; 15] = [
+const INHERITED: [&str; 16] = [
     "cluster",
     "group",
     "postgres",
@@ -20,6 +20,7 @@ const INHERITED: [&str; 15] = [
     "layout",
     "mode",
     "policy",
+    "local_sync",
     "memory",
     "max_connections",
     "pool_size",
@@ -87,7 +88,10 @@ pub fn load(file: &Path, document: &Document, own: &DocumentMut) -> Result<Clust
 fn combine(original: &Cluster, original_file: &Path, own: &DocumentMut) -> DocumentMut {
     let mut all = DocumentMut::new();
     // The original's policy may not fit another mode.
-    for key in INHERITED.into_iter().filter(|key| *key != "policy" || !own.contains_key("mode")) {
+    for key in INHERITED
+        .into_iter()
+        .filter(|key| !["policy", "local_sync"].contains(key) || !own.contains_key("mode"))
+    {
         if let Some(item) = original.source.get(key) {
             all[key] = item.clone();
         }

@@ -84,6 +84,7 @@ pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outc
         for (has_changed, key, command) in [
             (cluster.mode != previous.mode, "mode", "group set"),
             (cluster.policy != previous.policy, "policy", "group set"),
+            (cluster.local_sync != previous.local_sync, "local_sync", "group set"),
             (cluster.layout != previous.layout, "layout", "group layout"),
             (cluster.postgres != previous.postgres, "postgres", "upgrade"),
         ] {

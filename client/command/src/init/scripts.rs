@@ -43,6 +43,7 @@ pub fn create_groups(cluster: &Cluster) -> String {
         script += &format!("    regent group create {group} --first {first} --timeout 60s");
         script.extend(cluster.mode.iter().map(|mode| format!(" --mode {}", quoted(mode))));
         script.extend(cluster.policy.iter().map(|policy| format!(" --policy {policy}")));
+        script.extend(cluster.local_sync.then_some(" --local-sync"));
         match cluster.layout {
             Layout::Standard => {}
             Layout::TwoRegions => script += " --two-regions",

@@ -119,6 +119,7 @@ fn group(status: &Status, seen: &GroupStatus) -> Group {
     });
     let mut group = Group {
         mode: terms.mode,
+        has_local_sync: terms.has_local_sync,
         policy: Some(terms.policy),
         ttl: Some(terms.ttl),
         suspicion: Some(terms.suspicion),

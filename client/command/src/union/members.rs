@@ -10,7 +10,7 @@ use crate::planned_change::Confirmation;
 use crate::print::{Failure, Outcome};
 use regent_client::{Error, GroupName, UnionName};
 use regent_core::union::Member;
-use regent_core::union::layout::{LayoutChange, Topology};
+use regent_core::union::layout::{Bound, LayoutChange, Topology};
 use regent_core::union::question::Operation;
 use regent_core::union::report::DatabaseReport;
 use regent_proto::api::{Union, UnionOverview};
@@ -93,13 +93,22 @@ pub struct Set {
     /// The union.
     union: UnionName,
     /// Let every region send its writes directly to every other one.
-    #[arg(long, conflicts_with_all = ["hub", "direct"], required_unless_present_any = ["hub", "keep"])]
+    #[arg(long, conflicts_with_all = ["hub", "direct"], required_unless_present_any = ["hub", "keep", "rpo", "no_rpo", "policy"])]
     mesh: bool,
     #[command(flatten)]
     topology: TopologyOptions,
     /// How much each region keeps for an absent one, like 10GB. Beyond it, that region has to join again.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     keep: Option<u64>,
+    /// Maximum data loss when a region is lost: 10ms to 60s. Commits wait while no other region has all that is older.
+    #[arg(long, value_name = "SPAN", value_parser = crate::args::span)]
+    rpo: Option<Duration>,
+    /// Remove that bound.
+    #[arg(long, conflicts_with_all = ["rpo", "policy"])]
+    no_rpo: bool,
+    /// What a region with a bound does while it reaches no other one. Default: degrade (commit alone), or no change.
+    #[arg(long, value_name = "POLICY", value_parser = ["block", "degrade"])]
+    policy: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -222,7 +231,18 @@ impl Run<'_, '_> {
     }
 
     pub(super) async fn set(&mut self, set: Set) -> Outcome {
-        let mut union = self.union(&set.union).await?.status.union;
+        let overview = self.union(&set.union).await?;
+        let (mut union, present) = (overview.status.union, overview.layout.bound);
+        let rpo = set.rpo.or(present.map(|bound| bound.rpo)).filter(|_| !set.no_rpo);
+        if set.policy.is_some() && rpo.is_none() {
+            return Err(Failure::Usage(format!("union {} has no bound for --policy: add --rpo", set.union)));
+        }
+        if set.rpo.is_some() || set.no_rpo || set.policy.is_some() {
+            let blocks =
+                set.policy.map_or(present.is_some_and(|bound| bound.blocks), |policy| policy == "block");
+            let change = LayoutChange::Bound(rpo.map(|rpo| Bound { rpo, blocks }));
+            union = self.client.change_union(&set.union, change).await?;
+        }
         if set.mesh || set.topology.hub.is_some() {
             let change = LayoutChange::Topology(set.topology.among(&union.members)?);
             union = self.client.change_union(&set.union, change).await?;

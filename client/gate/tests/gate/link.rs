@@ -12,6 +12,7 @@ async fn a_changed_link_starts_at_once_and_another_subscription_waits() {
     if number(&client, "SELECT current_setting('server_version_num')::bigint").await < 160_000 {
         return skip("only PostgreSQL 16 and later let a link start at once");
     }
+    sql(&client, "CREATE SCHEMA regent").await.unwrap();
     let starts = |name: &str| server.log().matches(&format!("subscription \"{name}\" has started")).count();
     let nowhere = format!("host={}", server.dir.path().join("missing").display());
     for name in [OTHER, LINK] {

@@ -31,6 +31,7 @@ mod bound;
 mod built_ins;
 mod commits;
 mod copies;
+mod durability;
 mod first_look;
 mod lease_file;
 mod link;

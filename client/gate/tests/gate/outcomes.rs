@@ -8,11 +8,11 @@ fn asking(questions: &str) -> String {
     format!("SET regent.ask = '{questions}'; SHOW regent.outcomes")
 }
 
-async fn ask(server: &Server, questions: &str) -> String {
+pub(super) async fn ask(server: &Server, questions: &str) -> String {
     Proxied::connect_as(server, "regent_proxy", "off").await.value(&asking(questions)).await
 }
 
-async fn settled(server: &Server, questions: &str) -> String {
+pub(super) async fn settled(server: &Server, questions: &str) -> String {
     let mut words = String::new();
     eventually("no outcome is pending", async || {
         words = ask(server, questions).await;

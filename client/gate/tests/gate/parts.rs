@@ -22,7 +22,7 @@ async fn the_fence_alone_refuses_and_acknowledges() {
 #[tokio::test]
 async fn a_failed_commit_prepared_leaves_the_level_of_its_transaction() {
     let (server, client) = Server::with_client("").await;
-    server.lease().grant(1, until(LONG), &[], Words::default(), Some(LONG));
+    server.lease().grant(1, until(LONG), &[], Words::default(), Some(LONG), Default::default());
     assert!(sql(&client, "BEGIN; SAVEPOINT s; COMMIT PREPARED 'p'").await.is_err());
     sql(&client, "ROLLBACK TO s").await.unwrap();
     assert_eq!(

@@ -179,7 +179,7 @@ async fn a_promotion_holds_early_requests_and_fills_no_segment_with_zeros() {
     .await;
     assert!(!server.log().contains("received replication command"));
 
-    let next = "SELECT current_setting('data_directory') || '/pg_wal/' || pg_walfile_name(pg_current_wal_lsn() + 16777216)";
+    let next = "SELECT current_setting('data_directory') || '/pg_wal/' || pg_walfile_name(('0/' || to_hex((pg_current_wal_lsn() - '0/0')::bigint + 16777216))::pg_lsn)";
     let path: String = watcher.query_one(next, &[]).await.unwrap().get(0);
     let file = std::fs::metadata(path).unwrap();
     assert_eq!(file.len(), 16 << 20);

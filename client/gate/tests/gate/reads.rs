@@ -11,7 +11,9 @@ async fn gated_reads_are_answered_only_under_a_lease() {
     // A superuser can exempt a session: an agent must be able to ask its PostgreSQL without a lease.
     let agent = server.connect_with("-c regent.gate_reads=off").await;
     let client = server.connect().await;
-    let procedure = "CREATE PROCEDURE out_only(OUT v int) LANGUAGE plpgsql AS $$ BEGIN v := 1; END $$";
+    let mode = if major_version() < 14 { "INOUT" } else { "OUT" };
+    let procedure =
+        format!("CREATE PROCEDURE out_only({mode} v int) LANGUAGE plpgsql AS $$ BEGIN v := 1; END $$");
     sql(&agent, &format!("CREATE TABLE t (v int); {procedure}")).await.unwrap();
     let parallel = format!("{}; SELECT count(*) FROM t", force_parallel(&agent).await);
     let reads = [

@@ -83,7 +83,7 @@ async fn the_agent_sees_the_transactions_of_proxies_only() {
         session.run(statement).await;
         assert_eq!(shown(&server, "regent.proxied").await, expected);
     }
-    lease.grant(2, until(LONG), &[], Words([NOBODY, 0]), None);
+    lease.grant(2, until(LONG), &[], Words([NOBODY, 0]), None, Default::default());
     session.send(INSERT).await;
     until_waits(&admin, 1).await;
     assert_eq!(shown(&server, "regent.proxied").await, "busy", "the commit is not acknowledged yet");

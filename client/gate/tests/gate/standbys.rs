@@ -45,6 +45,10 @@ impl Receiver {
         ends_with_its_test(&mut receiver, Signal::SIGQUIT);
         Receiver { child: receiver.spawn().unwrap(), _dir: dir }
     }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.child.id() as i32), signal).unwrap();
+    }
 }
 
 impl Drop for Receiver {

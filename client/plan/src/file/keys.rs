@@ -61,6 +61,8 @@ pub struct GroupKeys {
     pub writes: Option<String>,
     pub mode: Option<String>,
     pub policy: Option<String>,
+    #[serde(default)]
+    pub local_sync: bool,
     pub cpus: Option<u16>,
     pub disk: Option<String>,
     pub restarts: Option<u16>,

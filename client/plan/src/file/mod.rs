@@ -304,6 +304,7 @@ impl Reader<'_> {
             edges: self.optional_members(&format!("{path}.edges"), &keys.edges, MAX_INSTANCES),
             mode: if is_union { None } else { self.value((path, "mode"), &keys.mode, mode) }
                 .unwrap_or(Mode::Async),
+            has_local_sync: keys.local_sync,
             policy: self.value((path, "policy"), &keys.policy, |text| plain(text).to_lowercase().parse()),
             ttl: self.value((path, "ttl"), &keys.ttl, parse_span),
             suspicion: self.value((path, "suspicion"), &keys.suspicion, parse_span),
@@ -314,6 +315,9 @@ impl Reader<'_> {
             ..Group::new(name, instances)
         };
         self.checked(&format!("{path}.mode"), group.check_mode(group.mode));
+        if group.has_local_sync && group.mode.rpo().is_none() {
+            self.wrong(&format!("{path}.local_sync"), "it is only for the mode bounded".to_owned());
+        }
         let terms = Terms::of_new_group(group.mode, group.ttl);
         self.checked(
             path,

@@ -47,6 +47,7 @@ pub fn write(design: &Design) -> String {
             ("failover", (group.layout == Layout::Manual).then(|| quoted("manual"))),
             ("edges", (!group.edges.is_empty()).then(|| members(&group.edges))),
             ("policy", group.policy.map(quoted)),
+            ("local_sync", group.has_local_sync.then(|| "true".to_owned())),
             ("ttl", group.ttl.map(span)),
             ("suspicion", group.suspicion.map(span)),
             ("promotion_io", group.promotion_io.map(span)),

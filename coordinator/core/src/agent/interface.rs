@@ -1,6 +1,6 @@
 //! What the agent and its shell exchange: events go in, and effects come out.
 
-use super::confirmation::{Waits, Words};
+use super::confirmation::{Durability, Waits, Words};
 use super::departure::{Leaving, Left};
 use super::durable::Durable;
 use super::probe::{Answer, Probe};
@@ -119,6 +119,7 @@ pub enum Effect {
         /// In `bounded`, they must have flushed what was acknowledged longer ago than this, instead of the
         /// commit itself.
         rpo: Option<Duration>,
+        durability: Durability,
     },
     /// Let no commit pass.
     Close,
@@ -243,6 +244,8 @@ pub struct Observation {
     pub system_id: Option<u64>,
     /// The gate is loaded and reads the lease file.
     pub gate_armed: bool,
+    /// Whether that gate knows `regent.durability`; none if it could not be asked.
+    pub knows_durability: Option<bool>,
     pub proxied: Proxied,
     /// The standbys that it waits for at a commit; none if the setting is not the agent's.
     pub waits: Option<Waits>,
@@ -289,6 +292,7 @@ impl Default for Observation {
             behind: BTreeMap::new(),
             system_id: None,
             gate_armed: false,
+            knows_durability: None,
             proxied: Proxied::None,
             waits: Some(Waits::default()),
             pending_restart: Vec::new(),

@@ -216,8 +216,8 @@ impl Lease {
         }
         self.open_until = deadline.max(self.open_until);
         let deadline = if mutant::on(Mutant::NoGate) { Time::MAX } else { self.open_until };
-        let Requirement { confirm, rpo } = requirement;
-        out.push(Effect::Open { epoch, deadline, confirm, rpo });
+        let Requirement { confirm, rpo, durability } = requirement;
+        out.push(Effect::Open { epoch, deadline, confirm, rpo, durability });
         if self.opened != epoch {
             self.opened = epoch;
             out.note(Note::Opened(epoch));

@@ -64,7 +64,9 @@ mod unanswered;
 
 pub use awaited_wal::{AwaitedWal, WalProgress};
 pub use buffering::{BUFFERED_WAL, BufferBase};
-pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Receipt, Waits, Words, satisfied};
+pub use confirmation::{
+    Confirmers, CrossRegion, Durability, MOST_PLACES, NOBODY, Receipt, Waits, Words, satisfied,
+};
 pub use departure::{Leaving, Left};
 pub use durable::{Decided, Durable};
 pub use health::{Check, Confirms, Demands, Health, Lag};

@@ -40,11 +40,11 @@ impl Renewal {
             Effect::Send(_, ToWitness::Report(report)) => {
                 self.claim = report.claims.map(|_| report.clone());
             }
-            Effect::Open { epoch, deadline, confirm, rpo } => {
+            Effect::Open { epoch, deadline, confirm, rpo, durability } => {
                 if let Some(gate) = self.gate.filter(|gate| gate.epoch == *epoch) {
                     *deadline = gate.deadline.max(*deadline);
                 }
-                let requirement = Requirement { confirm: *confirm, rpo: *rpo };
+                let requirement = Requirement { confirm: *confirm, rpo: *rpo, durability: *durability };
                 self.gate = Some(Gate { epoch: *epoch, deadline: *deadline, requirement });
             }
             Effect::Close => self.gate = None,

@@ -97,6 +97,7 @@ impl Agent {
             position: seen.position,
             system_id: seen.system_id,
             gate_armed: seen.gate_armed,
+            knows_durability: seen.knows_durability,
             offer: claims.and_then(|_| self.confirmation.offer()),
             detached: postgres.detached(decisions),
             rtt_us: self.links.round_trip_us(node),

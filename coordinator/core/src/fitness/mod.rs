@@ -107,6 +107,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
         | Obstacle::Recovering(_)
         | Obstacle::OtherDatabase
         | Obstacle::GateNotArmed
+        | Obstacle::IgnoresDurability
         | Obstacle::ConfirmsNothing { .. }
         | Obstacle::UpstreamNotTurned { .. }
         | Obstacle::NotTurned { .. }

@@ -39,6 +39,7 @@ pub enum Obstacle {
     Recovering(String),
     OtherDatabase,
     GateNotArmed,
+    IgnoresDurability,
     /// Its replay has stopped for good, because these parameters are too low.
     Stuck(Vec<TooLow>),
     /// It receives through this standby, and the mode needs its confirmations.
@@ -104,6 +105,9 @@ impl fmt::Display for Obstacle {
             Obstacle::Recovering(progress) => write!(f, "it is {progress}"),
             Obstacle::OtherDatabase => f.write_str("it holds another database"),
             Obstacle::GateNotArmed => f.write_str("its gate is not armed"),
+            Obstacle::IgnoresDurability => f.write_str(
+                "its agent or gate would ignore regent.durability: upgrade both, and restart its PostgreSQL",
+            ),
             Obstacle::Stuck(too_low) => {
                 let all: Vec<String> = too_low.iter().map(ToString::to_string).collect();
                 write!(

@@ -57,6 +57,7 @@ const QUESTIONS: &[Question] = &[
     Question::Report(is_no_standby),
     Question::Group(has_other_database),
     Question::Report(has_no_gate),
+    Question::Group(ignores_durability),
     Question::Setup(is_stuck),
     Question::Group(has_not_turned),
     Question::Report(is_not_ready),
@@ -202,6 +203,10 @@ fn has_other_database(case: &Case<'_>) -> Option<Obstacle> {
 
 fn has_no_gate(report: Option<&Report>) -> Option<Obstacle> {
     (!report?.gate_armed).then_some(Obstacle::GateNotArmed)
+}
+
+fn ignores_durability(case: &Case<'_>) -> Option<Obstacle> {
+    case.group.would_ignore_durability(case.report?).then_some(Obstacle::IgnoresDurability)
 }
 
 fn is_stuck(setup: &Setup) -> Option<Obstacle> {

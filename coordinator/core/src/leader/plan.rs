@@ -74,6 +74,9 @@ pub fn plan_group(state: &State, group: &Group, view: &View, now: Time, at_unix_
         return planner.registrations().chain(planner.change_life()).collect();
     }
     let mut actions = planner.plan();
+    if actions.is_empty() {
+        actions.extend(planner.note_durability(state));
+    }
     let returned = state
         .returned_voters(group)
         .map(|electorate| Command::SetDesiredElectorate { group: group.name.clone(), electorate });
@@ -152,6 +155,24 @@ impl Planner<'_> {
         let (instance, life) = life::next_change(self.group, self.view, self.nodes, self.now)?;
         let (group, revision) = (self.group.name.clone(), self.group.revision);
         Some(Action::Propose(Command::SetLife { group, instance, life, revision }))
+    }
+
+    /// Only where `regent.durability` can be promised, so that another group may still be joined by older instances.
+    fn note_durability(&self, state: &State) -> Option<Action> {
+        let group = self.group;
+        if group.terms.knows_durability || self.nodes < Level::NINTH || group.primary.is_none() {
+            return None;
+        }
+        let is_of_use = group.terms.mode.waits_for_standbys() || state.union_of(&group.name).is_some();
+        let mut heirs = group
+            .instances
+            .keys()
+            .filter(|name| group.primary.as_ref() == Some(name) || !never_promoted(group, name));
+        let knows = |name| {
+            self.view.fresh(group, name, self.now).is_some_and(|report| report.knows_durability == Some(true))
+        };
+        (is_of_use && heirs.all(knows))
+            .then(|| Action::Propose(Command::NoteDurability { group: group.name.clone() }))
     }
 
     /// Ends the removal of an instance that no majority of witnesses can name any more.

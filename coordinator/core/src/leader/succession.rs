@@ -126,6 +126,11 @@ fn able(group: &Group, view: &GroupView, now: Time) -> Vec<InstanceName> {
     }) {
         advance_recovered(group, view, equals, now);
     }
+    if let Some(primary) = view.current(group).1.filter(|_| group.terms.has_local_sync) {
+        let is_first =
+            |name: &InstanceName| group.are_neighbors(primary, name) && !mutant::on(Mutant::LocalStandbyLast);
+        placed.sort_by_key(|name| (ranks.get(name), !is_first(name)));
+    }
     placed.into_iter().chain(turning).cloned().collect()
 }
 

@@ -25,6 +25,12 @@ pub struct Terms {
     pub max_promotion_lag: u64,
     #[serde(default)]
     pub policy: Policy,
+    /// In `bounded`: a standby in the primary's region confirms every commit, and takes over first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_local_sync: bool,
+    /// The agent and gate of every instance that may take over know `regent.durability`. It never becomes false again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_durability: bool,
 }
 
 impl Default for Terms {
@@ -35,6 +41,8 @@ impl Default for Terms {
             mode: Mode::Async,
             max_promotion_lag: 16 << 20,
             policy: Policy::Block,
+            has_local_sync: false,
+            knows_durability: false,
         }
     }
 }
@@ -67,6 +75,11 @@ impl Terms {
 
     pub fn with_max_promotion_lag(self, max_promotion_lag: u64) -> Terms {
         Terms { max_promotion_lag, ..self }
+    }
+
+    /// The lowest level at which a node knows all of them.
+    pub fn level(&self) -> Level {
+        if self.has_local_sync || self.knows_durability { Level::NINTH } else { self.mode.level() }
     }
 
     /// How many bytes of WAL a member of the succession may lack. Without this hysteresis, the succession would change
@@ -158,6 +171,14 @@ pub enum Command {
         group: GroupName,
         mode: Mode,
         policy: Policy,
+    },
+    SetLocalSync {
+        group: GroupName,
+        is_on: bool,
+    },
+    /// Sets [`Terms::knows_durability`].
+    NoteDurability {
+        group: GroupName,
     },
     /// Sets the electorate that the group shall have in the end. The leader changes it by one witness at a
     /// time, so that majorities before and after a change share a witness.
@@ -288,6 +309,8 @@ impl Command {
             | Command::SetSuccession { group, .. }
             | Command::SetDesiredElectorate { group, .. }
             | Command::SetMode { group, .. }
+            | Command::SetLocalSync { group, .. }
+            | Command::NoteDurability { group }
             | Command::RecordTail { group, .. }
             | Command::SetRemoved { group, .. }
             | Command::DropInstance { group, .. }
@@ -308,6 +331,8 @@ impl Command {
     /// changes what a command does, needs the level of its release.
     pub fn level(&self) -> Level {
         match self {
+            Command::CreateGroup { terms, .. } if terms.level() == Level::NINTH => Level::NINTH,
+            Command::SetLocalSync { .. } | Command::NoteDurability { .. } => Level::NINTH,
             Command::CreateGroup { terms: Terms { mode, policy, .. }, .. }
             | Command::SetMode { mode, policy, .. } => {
                 mode.level().max(if *policy == Policy::Proceed { Level::THIRD } else { Level::FIRST })

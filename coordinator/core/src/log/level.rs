@@ -35,8 +35,10 @@ impl Level {
     pub const SEVENTH: Level = Level(6);
     /// A restore or an upgrade is compared with the live group first.
     pub const EIGHTH: Level = Level(7);
+    /// Commits can be made to survive their region, a local standby can confirm them, and a union can have a bound.
+    pub const NINTH: Level = Level(8);
     /// This release.
-    pub const PRESENT: Level = Level::EIGHTH;
+    pub const PRESENT: Level = Level::NINTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST

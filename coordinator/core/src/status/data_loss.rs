@@ -96,7 +96,7 @@ fn is_recent(then_unix_ms: u64, now_unix_ms: u64) -> bool {
     now_unix_ms.saturating_sub(then_unix_ms) < SHOWN_MS
 }
 
-/// Whether `sync` or `quorum` was surely in force at this change. The history does not say when a new mode took effect,
+/// Whether `sync`, `quorum` or, within a region, `--local-sync` was surely in force at this change. The history does not say when a new mode took effect,
 /// so only one counts with which the old primary began. An operator chooses the first primary, whatever it lacks.
 fn is_synchronous(group: &Group, change: &Change) -> bool {
     let mode = group.terms.mode;
@@ -104,8 +104,10 @@ fn is_synchronous(group: &Group, change: &Change) -> bool {
         group.history.iter().rfind(|earlier| earlier.epoch < change.epoch && earlier.since == earlier.epoch);
     let is_unchanged =
         group.mode_since.max(group.tightened) <= promotion.map_or(Revision(0), |earlier| earlier.revision);
+    let is_local = group.terms.has_local_sync
+        && promotion.is_some_and(|earlier| group.are_neighbors(&earlier.primary, &change.primary));
     mode.waits_for_standbys()
-        && mode.rpo().is_none()
+        && (mode.rpo().is_none() || is_local)
         && is_unchanged
         && !matches!(change.reason, Reason::First | Reason::Forced)
 }

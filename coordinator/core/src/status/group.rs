@@ -152,7 +152,7 @@ impl<'a> Look<'a> {
         if writes_go_on {
             let (voters, all) =
                 (self.voters(&self.group.electorate), self.voters(self.sight.state.nodes.keys()));
-            found.extend(self.unconfirmed());
+            found.extend(self.unconfirmed().or_else(|| self.misplaced_confirmers(primary)));
             found.extend(self.no_heir());
             // A group of a union is meant to depend on its own region alone.
             let is_in_union = self.sight.state.union_of(&self.group.name).is_some();

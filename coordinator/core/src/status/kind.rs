@@ -79,6 +79,10 @@ kinds! {
     /// The primary has not yet named the standbys that confirm commits.
     ModeNotInForce = "mode_not_in_force",
     TooFewConfirm = "too_few_confirm",
+    /// With `--local-sync`, no standby in the primary's region confirms commits.
+    NoLocalStandby = "no_local_standby",
+    /// Only standbys in the primary's region confirm commits, although the group has others.
+    NoRemoteStandby = "no_remote_standby",
     /// A recent failover has lost commits that may have been acknowledged.
     CommitsLost = "commits_lost",
     /// A recent failover may have lost commits, but none that the mode protects are known to be lost.
@@ -201,6 +205,8 @@ kinds! {
     UnionSchemaDiffers = "union_schema_differs",
     UnionTableOutdated = "union_table_outdated",
     UnionNumbersCollide = "union_numbers_collide",
+    UnionBoundSuspended = "union_bound_suspended",
+    UnionBoundTooShort = "union_bound_too_short",
 }
 
 impl From<&str> for ProblemKind {

@@ -7,6 +7,7 @@ use crate::fitness::{Obstacle, Purpose, fitness};
 use crate::ids::InstanceName;
 use crate::leader::succession::{desired, lag_bytes};
 use crate::log::replication::Policy;
+use crate::log::tags::never_promoted;
 use crate::message::Role;
 use crate::time::in_words;
 use std::time::Duration;
@@ -53,6 +54,35 @@ impl Look<'_> {
             _ => (ProblemKind::TooFewConfirm, format!("{members} of {needed} standbys confirm commits")),
         };
         Some(Problem::new(kind, text))
+    }
+
+    /// Enough standbys confirm, but not where they should. Without a standby in the primary's region, as after the
+    /// loss of a region, nothing can be done at once, so that is a note.
+    pub fn misplaced_confirmers(&self, primary: &InstanceName) -> Option<Problem> {
+        let group = self.group;
+        if !group.terms.mode.waits_for_standbys() {
+            return None;
+        }
+        let is_local = |name: &InstanceName| name != primary && group.are_neighbors(primary, name);
+        let is_remote =
+            |name: &InstanceName| !group.are_neighbors(primary, name) && !never_promoted(group, name);
+        if group.instances.keys().any(is_remote) && !group.succession.iter().any(is_remote) {
+            let text = "no standby in another region confirms commits: cross_region commits wait, and the loss of the \
+                        primary's region would lose others. Bring back a standby there";
+            return Some(Problem {
+                degree: Degree::Note,
+                ..Problem::new(ProblemKind::NoRemoteStandby, text)
+            });
+        }
+        if !group.terms.has_local_sync || group.succession.iter().any(is_local) {
+            return None;
+        }
+        let text = format!(
+            "no standby in the region of primary {primary} confirms commits, so a lost host can lose up to the bound. \
+             Start one there, or switch over to a region with two instances"
+        );
+        let degree = if group.instances.keys().any(is_local) { Degree::Problem } else { Degree::Note };
+        Some(Problem { degree, ..Problem::new(ProblemKind::NoLocalStandby, text) })
     }
 
     /// The number of standbys that confirm. Without a leader the log stands still, so this is what a leader

@@ -5,6 +5,7 @@ use super::{Member, RegionNumber, SharedTable, TableTerms, Union};
 use crate::ids::{GroupName, RegionName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// How many bytes of batches a region keeps for an absent one, unless the union says otherwise.
 const DEFAULT_KEEP: u64 = 10 << 30;
@@ -21,12 +22,22 @@ pub struct Layout {
     pub removed: BTreeMap<RegionNumber, Removed>,
     pub topology: Topology,
     pub keep_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bound: Option<Bound>,
     /// Whether the databases have the list of tables, and replicate DDL.
     pub shares_all: bool,
     /// Stands in for a lower id, so that a group which joins prefers these orders to those of its former union.
     pub rank: u64,
     /// The sum of the revisions of the groups that no longer count in the version of the orders.
     pub former_revisions: u64,
+}
+
+/// Commits wait while no other region has stored all that was acknowledged longer ago than `rpo`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Bound {
+    pub rpo: Duration,
+    /// Whether they also wait in a region that reaches no other one.
+    pub blocks: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -88,6 +99,7 @@ pub enum LayoutChange {
     Keep {
         bytes: u64,
     },
+    Bound(Option<Bound>),
     /// Deletes the union although it shares tables.
     Dissolve,
 }

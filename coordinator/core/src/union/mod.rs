@@ -124,6 +124,7 @@ impl UnionChange {
     /// What the nodes, and the agents of the union, have to know for it.
     pub fn level(&self) -> Level {
         match self {
+            UnionChange::Layout(LayoutChange::Bound(_)) => Level::NINTH,
             UnionChange::Layout(_) | UnionChange::Reach(_) => Level::SEVENTH,
             UnionChange::Create { .. }
             | UnionChange::Delete

@@ -109,7 +109,7 @@ impl Durable {
             (None, true) => Level::SECOND,
             (None, false) => Level::FIRST,
         };
-        level.max(self.group.terms.mode.level())
+        level.max(self.group.terms.level())
     }
 }
 
@@ -407,6 +407,25 @@ impl GroupWitness {
         self.heard.get(instance).filter(|heard| now < heard.at + suspicion).map(|heard| &heard.report)
     }
 
+    /// Whether a standby has been heard so little longer than the silent owner that it may be lost with it.
+    /// Rule "A lost region's standby gets no vote" in `docs/internals/protocol/durability.md`.
+    pub fn may_be_lost_too(&self, name: &InstanceName, owner: &InstanceName) -> bool {
+        let group = &self.durable.group;
+        let is_late =
+            self.heard.get(name).is_some_and(|heard| heard.at < self.quiet_since + self.suspicion() / 2);
+        group.terms.has_local_sync
+            && group.are_neighbors(name, owner)
+            && is_late
+            && !mutant::on(Mutant::LostNeighborNamed)
+    }
+
+    /// When such a standby counts as silent itself.
+    fn neighbor_silent_at(&self) -> Option<Time> {
+        let owner = self.owner()?;
+        let late = self.heard.iter().filter(|(name, _)| *name != owner && self.may_be_lost_too(name, owner));
+        late.map(|(_, heard)| heard.at + self.suspicion() + self.backlog()).max()
+    }
+
     /// Does what time alone makes due: repeats a vote, casts one that waits, or votes for another instance if
     /// the primary is silent.
     pub fn decide(&mut self, now: Time, out: &mut Vec<Effect>) {
@@ -446,7 +465,9 @@ impl GroupWitness {
         }
         let promise = self.promise.as_ref().map(|promise| promise.until);
         let silent_at = self.quiet_since + self.patience();
-        let due = [Some(self.repeat_at), Some(silent_at), Some(silent_at + self.backlog()), promise];
+        let neighbor = self.neighbor_silent_at().filter(|_| now >= silent_at);
+        let due =
+            [Some(self.repeat_at), Some(silent_at), Some(silent_at + self.backlog()), promise, neighbor];
         let later = due
             .into_iter()
             .chain([self.young_until, self.linked_by, self.absent_until, self.former_until].map(Some))

@@ -142,8 +142,13 @@ impl GroupWitness {
             let is_asked_for =
                 self.released.as_ref().is_some_and(|release| release.to.as_ref() == Some(name));
             let is_allowed = is_asked_for || self.durable.group.fails_over(&basis.owner, name);
-            if !is_allowed || fitness_for_vote(self.hears(name, now), next).is_unfit() {
+            let report = self.hears(name, now);
+            let is_older = report.is_some_and(|report| self.durable.group.would_ignore_durability(report));
+            if !is_allowed || is_older || fitness_for_vote(report, next).is_unfit() {
                 continue;
+            }
+            if silent && self.may_be_lost_too(name, &basis.owner) {
+                return None;
             }
             if self.has_turned_to_owner(name, &basis, now) {
                 return Some(name.clone());

@@ -40,9 +40,11 @@ fn an_effect_that_has_waited_does_not_shorten_the_renewed_lease() {
     assert!(renewal.hear(&mut agent, &promised(NodeId(2), 1, seq), at(122)));
     let mut renewed = renewal.renew(&mut agent, &[], at(60), at(122)).remove(0);
     renewal.follow(&mut renewed);
-    let agent::Effect::Open { epoch, deadline, confirm, rpo } = renewed else { panic!("{renewed:?}") };
+    let agent::Effect::Open { epoch, deadline, confirm, rpo, durability } = renewed else {
+        panic!("{renewed:?}")
+    };
     assert!((at(300)..at(370)).contains(&deadline), "{deadline:?}");
-    let mut older = agent::Effect::Open { epoch, deadline: at(240), confirm, rpo };
+    let mut older = agent::Effect::Open { epoch, deadline: at(240), confirm, rpo, durability };
     renewal.follow(&mut older);
     assert!(matches!(older, agent::Effect::Open { deadline: kept, .. } if kept == deadline));
 }

@@ -174,6 +174,7 @@ fn report(name: &str, number: u64) -> Report {
         position: Default::default(),
         system_id: None,
         gate_armed: true,
+        knows_durability: None,
         offer: None,
         detached: Epoch(0),
         rtt_us: 0,

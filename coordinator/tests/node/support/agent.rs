@@ -280,6 +280,7 @@ fn report(instance: &InstanceName, shared: &Shared) -> Report {
         position: Position { timeline: 1, received: at, flushed: at, replayed: at },
         system_id: Some(7),
         gate_armed: true,
+        knows_durability: None,
         offer: None,
         detached: Epoch(0),
         rtt_us: 500,

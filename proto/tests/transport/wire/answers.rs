@@ -42,6 +42,8 @@ fn group() -> v1::Group {
         suspicion_us: 400_000,
         mode: "async".into(),
         max_promotion_lag: 1,
+        local_sync: true,
+        knows_durability: true,
         policy: "block".into(),
         proceeds: false,
     };

@@ -192,6 +192,7 @@ pub fn report() -> impl Strategy<Value = Report> {
                 position,
                 system_id,
                 gate_armed,
+                knows_durability: gate_armed.then_some(ready),
                 offer,
                 detached: followed,
                 rtt_us,

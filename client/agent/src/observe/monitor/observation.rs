@@ -69,6 +69,7 @@ pub(super) fn running(
         },
         system_id: seen.system_id,
         gate_armed: seen.gate_armed,
+        knows_durability: seen.knows_durability,
         proxied: seen.proxied,
         waits: seen.synchronous.as_deref().and_then(|value| postgres::places(value, names)),
         pending_restart,

@@ -35,6 +35,7 @@ impl Server {
     fn given_to(&self, postmaster: i32) -> Checked {
         let given = CommandLine::of(postmaster);
         Checked {
+            knows_durability: false,
             preloaded: given.value("shared_preload_libraries").to_owned(),
             lease_file: given.value("regent.lease_file").to_owned(),
             pending_restart: Vec::new(),

@@ -63,6 +63,8 @@ pub struct Observation {
     pub wal_segment: Option<u64>,
     /// Whether the gate is loaded and reads the lease file of the settings. False if the settings have none.
     pub gate_armed: bool,
+    /// Whether the gate knows `regent.durability`.
+    pub knows_durability: Option<bool>,
     pub proxied: Proxied,
     /// Changed parameters that need a restart.
     pub pending_restart: Vec<String>,
@@ -116,6 +118,7 @@ pub(crate) struct Checked {
     pub(super) pending_restart: Vec<String>,
     /// The database was restored from a backup and started without an agent, so the gate needs no lease.
     pub(super) restored: bool,
+    pub(super) knows_durability: bool,
 }
 
 /// Recovery can end, but not begin again. So functions that fail during recovery are called only after it was
@@ -173,7 +176,8 @@ const SETTINGS: &str = "
 select coalesce(current_setting('shared_preload_libraries', true), ''),
   coalesce(current_setting('regent.lease_file', true), ''),
   array(select name from pg_settings where pending_restart order by name),
-  coalesce(current_setting('regent.restored', true), 'off') = 'on'";
+  coalesce(current_setting('regent.restored', true), 'off') = 'on',
+  exists (select from pg_settings where name = 'regent.durability')";
 
 impl Server {
     /// Free bytes on the disk of the WAL; `None` if they cannot be determined. A disk that hangs delays the
@@ -280,6 +284,7 @@ impl Server {
         seen.synchronous = Some(row.column("synchronous"));
         seen.proxied = proxied(row.column::<Option<String>>("proxied").as_deref(), row.column("draining"));
         seen.gate_armed = gate_armed(&self.settings, &checked);
+        seen.knows_durability = Some(checked.knows_durability);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.
         let fixed = config::required(&self.settings, &Kept::default());
         let waits = |name: &String| {
@@ -303,6 +308,7 @@ async fn check_settings(session: &Session, loaded: f64) -> Result<Checked, tokio
         lease_file: row.column(1),
         pending_restart: row.column(2),
         restored: row.column(3),
+        knows_durability: row.column(4),
     };
     *session.settings.locked() = Some((loaded, checked.clone()));
     Ok(checked)

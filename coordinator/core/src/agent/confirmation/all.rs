@@ -23,7 +23,9 @@ impl Confirmation {
             self.forget_what_was_not_offered(primary);
         }
         let offered = self.confirmers.as_ref().map(|confirmers| &confirmers.offer.members);
-        let chosen = self.standbys.choose(count, offered, alone && !primary.is_long_alone(), primary);
+        let mut chosen = self.standbys.choose(count, offered, alone && !primary.is_long_alone(), primary);
+        let complete = chosen.len() >= count || primary.now >= primary.since + MOST_ABSENCE;
+        chosen.extend(self.confirmers.as_ref().and_then(|of| self.standbys.choose_local(&of.names, primary)));
         // The last confirmer stays if there is no replacement and commits wait anyway. It has every commit,
         // and may be the only heir.
         let last = chosen.is_empty() && decisions.blocks() && some_may_take_over(offered, decisions);
@@ -36,7 +38,6 @@ impl Confirmation {
         let ready: BTreeSet<InstanceName> = chosen.iter().filter(|name| has_all(name)).cloned().collect();
         // Confirmers are let go of only when all their replacements have everything. A new primary also waits
         // for the full number: more standbys may still connect.
-        let complete = chosen.len() >= count || primary.now >= primary.since + MOST_ABSENCE;
         let settled = ready.len() == chosen.len() && complete && !last;
         confirmers.names_follow |= confirmers.names.is_empty() && !confirmers.joint.is_empty();
         confirmers.names.extend(chosen.iter().cloned());

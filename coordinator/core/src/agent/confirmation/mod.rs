@@ -11,11 +11,13 @@
 //! and `joint` in `quorum`, where some of them do.
 
 mod all;
+mod durability;
 mod joint;
 mod receipt;
 mod standbys;
 mod words;
 
+pub use durability::{CrossRegion, Durability};
 pub use receipt::Receipt;
 pub use words::{MOST_PLACES, NOBODY, Words, satisfied};
 
@@ -68,6 +70,7 @@ pub(super) struct Requirement {
     /// They must have flushed everything that was acknowledged longer ago than this; without it, the commit
     /// itself.
     pub rpo: Option<Duration>,
+    pub durability: Durability,
 }
 
 /// The standbys that commits wait for, and those that are offered for the succession.
@@ -325,7 +328,7 @@ impl Confirmation {
         let terms =
             self.known(primary.decisions).map(|group| (group.terms.mode, group.mode_since, group.tightened));
         if let Some((mode, _, tightened)) = terms {
-            self.tighten(mode, tightened);
+            self.tighten(mode, tightened, self.durability(primary.decisions).local);
         }
         if self.asked.is_some() && self.since.is_none() {
             self.since = Some(primary.now); // the effects of the step that asked have been carried out
@@ -380,8 +383,10 @@ impl Confirmation {
 
     /// Applies a tighter mode once the gate goes by it. Earlier confirmations came under a weaker mode, and
     /// count no more.
-    fn tighten(&mut self, mode: Mode, tightened: Revision) {
-        let is_enforced = self.asked.is_some_and(|asked| asked.rpo.unwrap_or_default() <= mode.slack());
+    fn tighten(&mut self, mode: Mode, tightened: Revision, local: u64) {
+        let is_enforced = self.asked.is_some_and(|asked| {
+            asked.rpo.unwrap_or_default() <= mode.slack() && local & !asked.durability.local == 0
+        });
         if self.tightened != tightened && is_enforced {
             self.tightened = tightened;
             (self.since, self.mark) = (None, None);
@@ -446,12 +451,13 @@ impl Confirmation {
     /// Notes what the gate is told. Returns whether that is new. The gate surely goes by it once the effects
     /// of this step are carried out.
     pub fn ask(&mut self, requirement: Requirement) -> bool {
-        let new = self.asked != Some(requirement);
-        if new {
-            (self.asked, self.since, self.mark) = (Some(requirement), None, None);
+        let before = self.asked.replace(requirement);
+        let of_every_commit = |asked: Requirement| (asked.confirm, asked.rpo, asked.durability.local);
+        if before.map(of_every_commit) != Some(of_every_commit(requirement)) {
+            (self.since, self.mark) = (None, None);
             self.reached.clear();
         }
-        new
+        before != Some(requirement)
     }
 
     /// Whether the gate was told to go by a bound.
@@ -466,7 +472,7 @@ impl Confirmation {
             Some(asked) if self.confirmers.is_some() && !self.is_followed(seen, decisions) => asked.confirm,
             _ => self.words(decisions),
         };
-        Requirement { confirm, rpo: self.rpo(decisions) }
+        Requirement { confirm, rpo: self.rpo(decisions), durability: self.durability(decisions) }
     }
 
     /// How old an acknowledged commit may be that the confirmers lack. While the mode is not known, this is

@@ -60,6 +60,7 @@ pub(super) struct Standbys {
 /// The standby with the lowest rank is chosen first. An earlier field counts more than all later ones.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    is_local: bool,
     is_not_successor: bool,
     was_passed_over: bool,
     /// It receives from the primary only until it can receive from another standby again.
@@ -196,10 +197,38 @@ impl Standbys {
         candidates.into_iter().take(count).cloned().collect()
     }
 
+    /// With `--local-sync`, one more: a standby in the primary's region. Every commit waits for it at once, so a new one
+    /// has to be near the end of the WAL now.
+    pub fn choose_local(
+        &self,
+        confirmers: &BTreeSet<InstanceName>,
+        primary: &Primary<'_>,
+    ) -> Option<InstanceName> {
+        let group = primary.decisions.group().filter(|group| group.terms.has_local_sync)?;
+        let me = primary.decisions.me();
+        let is_near = |name| {
+            self.progress.get(name).zip(self.mark).is_some_and(|((flushed, _), (mark, _))| *flushed >= mark)
+        };
+        let candidates = self.present(primary.now).filter(|name| {
+            let can_take_over = *name != me && !never_promoted(group, name) && stays(group, name);
+            can_take_over
+                && group.are_neighbors(me, name)
+                && !self.is_lost(name)
+                && (confirmers.contains(*name) || is_near(*name))
+        });
+        let rank = |name: &&InstanceName| {
+            (primary.successor != Some(*name), self.rank(name, !confirmers.contains(*name), group, primary))
+        };
+        candidates.min_by_key(rank).cloned()
+    }
+
     fn rank(&self, name: &InstanceName, is_new: bool, group: &Group, primary: &Primary<'_>) -> Rank {
         let me = primary.decisions.identity();
         let behind = primary.seen.behind.get(name).copied().unwrap_or(UNKNOWN);
+        // The local standby is chosen apart, and must not take the place of the distant one.
+        let is_local = group.terms.has_local_sync && group.are_neighbors(&me.instance, name);
         Rank {
+            is_local,
             is_not_successor: primary.successor != Some(name),
             was_passed_over: self.passed_over.get(name).is_some_and(|time| primary.now < *time + PASSED_OVER),
             cascades: upstream_of(group, name, &me.instance).is_some(),

@@ -2,6 +2,7 @@
 //! order, so nothing here may depend on a clock, chance, configuration or hash order.
 
 mod deletion;
+mod durability;
 mod group;
 mod intervention;
 mod life;
@@ -135,6 +136,8 @@ impl State {
                 self.group_mut(group)?.set_succession(*epoch, *revision, succession, offer.as_ref())
             }
             Command::SetMode { group, mode, policy } => self.group_mut(group)?.set_mode(*mode, *policy),
+            Command::SetLocalSync { group, is_on } => self.group_mut(group)?.set_local_sync(*is_on),
+            Command::NoteDurability { group } => Ok(self.group_mut(group)?.note_durability()),
             Command::SetDesiredElectorate { group, electorate } => self.desire(group, electorate),
             Command::SetDrained { region, drained } => self.drain(region, *drained),
             Command::Record { certificate, electorate, positions, at_unix_ms } => {

@@ -95,6 +95,7 @@ impl Group {
         let turned = self.terms.mode.succession_needs_offer() != mode.succession_needs_offer();
         let tighter = mode.slack() < self.terms.mode.slack();
         (self.terms.mode, self.terms.policy) = (mode, policy);
+        self.terms.has_local_sync &= mode.rpo().is_some();
         let applied = self.changed();
         if turned {
             // The version stays, so that an offer from before the change is not taken for a later one.

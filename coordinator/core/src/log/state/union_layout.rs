@@ -3,6 +3,7 @@
 use super::union::refuse;
 use super::{Rejected, State};
 use crate::ids::{GroupName, UnionName};
+use crate::log::replication::{Mode, check_numbers};
 use crate::union::layout::{LayoutChange, Milestone, Removed, Stage, Topology};
 use crate::union::{KEY_STEP, MEMBERS, Member, RegionNumber, Union};
 
@@ -41,6 +42,10 @@ impl State {
             LayoutChange::Home { group } => union.layout.home = Some(union.active_or_home(Some(group))?),
             LayoutChange::Topology(topology) => union.set_topology(topology)?,
             LayoutChange::Keep { bytes } => union.layout.keep_bytes = Some(*bytes),
+            LayoutChange::Bound(bound) => {
+                bound.map_or(Ok(()), |bound| check_numbers(Mode::Bounded { rpo: bound.rpo, count: 1 }))?;
+                union.layout.bound = *bound;
+            }
             LayoutChange::Dissolve => {
                 union.tables.clear();
                 union.is_deleted = true;

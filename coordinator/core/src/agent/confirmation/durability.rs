@@ -1,0 +1,79 @@
+//! What the gate has to know about regions: for commits with `regent.durability = cross_region`, and for
+//! `--local-sync`. `docs/internals/protocol/durability.md` has the argument.
+
+use super::{Confirmation, NOBODY};
+use crate::agent::decisions::Decisions;
+use crate::ids::InstanceName;
+use crate::log::state::Group;
+use crate::log::tags::never_promoted;
+use crate::mutant::{self, Mutant};
+
+/// Whether a group can keep a commit through the loss of its primary's region.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum CrossRegion {
+    /// The commit needs its own record on all standbys that the gate asks for, and on one of those at these places.
+    /// Without such a standby it waits.
+    Through(u64),
+    /// It is refused: the succession does not depend on confirmations.
+    Async,
+    /// It is refused: no instance in another region may take over.
+    OneRegion,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Durability {
+    pub cross_region: CrossRegion,
+    /// No instance that would ignore `regent.durability` can take over.
+    pub is_known_by_all: bool,
+    /// The places that must have each commit itself, even under a bound.
+    pub local: u64,
+}
+
+impl Default for Durability {
+    fn default() -> Durability {
+        Durability { cross_region: CrossRegion::Through(0), is_known_by_all: false, local: 0 }
+    }
+}
+
+impl Confirmation {
+    pub(super) fn durability(&self, decisions: &Decisions) -> Durability {
+        let is_known_by_all = decisions.group().is_some_and(|group| group.terms.knows_durability);
+        let Some(group) = self.known(decisions) else {
+            return Durability { is_known_by_all, ..Durability::default() };
+        };
+        let local = self.local_places(group, decisions.me());
+        Durability { cross_region: self.cross_region(group, decisions.me()), is_known_by_all, local }
+    }
+
+    /// Rule "A cross-region commit waits for its own record" in `docs/internals/protocol/durability.md`.
+    fn cross_region(&self, group: &Group, me: &InstanceName) -> CrossRegion {
+        if !group.terms.mode.waits_for_standbys() {
+            return CrossRegion::Async;
+        }
+        let is_remote = |name: &&InstanceName| {
+            group.instances.contains_key(*name)
+                && (!group.are_neighbors(me, name) || mutant::on(Mutant::NeighborCountsAsRemote))
+        };
+        if group.instances.keys().filter(is_remote).all(|name| never_promoted(group, name)) {
+            return CrossRegion::OneRegion;
+        }
+        // After a change from `async`, a majority may still name a standby that confirms nothing.
+        let in_force = self
+            .confirmers
+            .as_ref()
+            .is_some_and(|of| of.in_force && [group.mode_since, Default::default()].contains(&of.sync_since));
+        if !in_force && !mutant::on(Mutant::CrossRegionBeforeInForce) {
+            return CrossRegion::Through(0);
+        }
+        CrossRegion::Through(self.bits(self.places.iter().filter(is_remote)) & !NOBODY)
+    }
+
+    /// Rule "The local standby has every commit" in `docs/internals/protocol/durability.md`.
+    fn local_places(&self, group: &Group, me: &InstanceName) -> u64 {
+        if !group.terms.has_local_sync || mutant::on(Mutant::LocalStandbyNotAwaited) {
+            return 0;
+        }
+        let names = self.confirmers.iter().flat_map(|of| &of.names);
+        self.bits(names.filter(|name| group.are_neighbors(me, name)))
+    }
+}
