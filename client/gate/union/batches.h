@@ -135,6 +135,7 @@ typedef enum Bell
 	BELL_OUTBOX,
 	BELL_JOURNAL,
 	BELL_ARRIVAL,
+	BELL_URGENT,				/* a commit waits for its receipt */
 	BELL_COUNT
 } Bell;
 

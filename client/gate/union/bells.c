@@ -94,8 +94,8 @@ monotonic_ms(void)
 }
 
 /* The lock shows every writer, in C or in SQL. */
-static bool
-has_written(const char *table)
+bool
+has_written_queue(const char *table)
 {
 	Oid			schema;
 	LOCKTAG		tag;
@@ -109,12 +109,13 @@ has_written(const char *table)
 	return holds_lock(&tag, RowExclusiveLock);
 }
 
-void
+bool
 note_due_bells(void)
 {
-	is_due[BELL_OUTBOX] = !is_silent && has_written("outbox");
-	/* What a link inserts there is not sent on. */
-	is_due[BELL_JOURNAL] = !IsLogicalWorker() && has_written("journal");
+	is_due[BELL_OUTBOX] = !is_silent && has_written_queue("outbox");
+	/* What a link inserts there is not sent on, except for a receipt. */
+	is_due[BELL_JOURNAL] |= !IsLogicalWorker() && has_written_queue("journal");
+	return is_due[BELL_OUTBOX];
 }
 
 static void

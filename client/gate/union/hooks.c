@@ -23,6 +23,7 @@
 #include "batches.h"
 #include "ddl.h"
 #include "fallbacks.h"
+#include "receipts.h"
 #include "tables.h"
 #include "union.h"
 
@@ -84,6 +85,9 @@ chosen(void)
 static FullTransactionId uncaptured_in;
 static FullTransactionId made_trigger_in;
 
+/* The last one with any such statement. */
+static FullTransactionId defined_in;
+
 /* A dump restores its materialized views beside its event triggers. */
 static bool
 changes_schema(Node *stmt)
@@ -113,6 +117,7 @@ enter_utility(UTILITY_PARAMETERS)
 {
 	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
 	bool		makes_trigger = IsA(pstmt->utilityStmt, CreateEventTrigStmt);
+	bool		is_definition;
 	bool		is_uncaptured;
 	const Hooks *hooks;
 
@@ -120,8 +125,14 @@ enter_utility(UTILITY_PARAMETERS)
 	if (IsTransactionState())
 		AcceptInvalidationMessages();
 	hooks = chosen();
-	is_uncaptured = changes_schema(pstmt->utilityStmt) && (hooks == &without_union || !is_tracked());
+	is_definition = changes_schema(pstmt->utilityStmt);
+	is_uncaptured = is_definition && (hooks == &without_union || !is_tracked());
+	/* What it has written is unknown.  The transaction of this statement waits in its place. */
+	if (commit_prepared && hooks == &with_union && IsTransactionState() && is_union_schema(get_namespace_oid("regent", true)))
+		hold_commit_to_bound();
 	hooks->utility(UTILITY_ARGUMENTS);
+	if (is_definition)
+		defined_in = GetTopFullTransactionIdIfAny();
 	if (is_uncaptured)
 		uncaptured_in = GetTopFullTransactionIdIfAny();
 	if (makes_trigger)
@@ -202,7 +213,25 @@ before_commit(void)
 	if (!may_have_union())
 		return;
 	seal_schema_changes();
-	note_due_bells();
+	if (note_due_bells())
+		hold_commit_to_bound();
+}
+
+/* Some statements stay in their region, such as those for publications.  Those for temporary objects need no keeper. */
+static bool
+has_local_definitions(void)
+{
+	FullTransactionId own = GetTopFullTransactionId();
+
+	return FullTransactionIdEquals(uncaptured_in, own) ||
+		(FullTransactionIdEquals(defined_in, own) && !has_written_queue("outbox") && !(MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE));
+}
+
+static void
+choose_keeper(Keeper *keeper)
+{
+	if (may_have_union())
+		*keeper = keeper_in_union(has_local_definitions());
 }
 
 static Hooks
@@ -224,13 +253,15 @@ installed_hooks(void)
 void
 install_union(void)
 {
-	static const Listener listener = {.before_commit = before_commit};
+	static const Listener listener = {.before_commit = before_commit, .choose_keeper = choose_keeper};
 
 	define_fallbacks();
 	add_shared_memory(fallbacks_size, fallbacks_startup, NULL);
 	add_shared_memory(bells_size, bells_startup, NULL);
+	add_shared_memory(receipts_size, receipts_startup, "regent_receipts");
 	add_listener(&listener);
 	bells_hook();
+	receipts_hooks();
 	CacheRegisterSyscacheCallback(NAMESPACEOID, count_schema_change, 0);
 
 	/* From the inside out. */
@@ -246,6 +277,7 @@ install_union(void)
 	wrappers_hooks();
 	numbers_hooks();
 	link_hook();
+	keeper_hooks();
 	with_union = installed_hooks();
 
 	ProcessUtility_hook = enter_utility;

@@ -54,12 +54,16 @@ store_message(Relation journal, HeapTuple message)
 	Datum		values[JOURNAL_COLUMNS];
 	bool		nulls[JOURNAL_COLUMNS];
 	Part		part = {0};
+	const char *kind;
 	Jsonb	   *content;
 
 	if (RelationGetRelid(journal) != queue_id("journal") || journal->rd_att->natts != JOURNAL_COLUMNS)
 		return false;
 	heap_deform_tuple(message, journal->rd_att, values, nulls);
-	if (nulls[JOURNAL_KIND] || strcmp(TextDatumGetCString(values[JOURNAL_KIND]), "batch") != 0)
+	kind = nulls[JOURNAL_KIND] ? "" : TextDatumGetCString(values[JOURNAL_KIND]);
+	if (strcmp(kind, "receipt_request") == 0)
+		ring_at_commit(BELL_JOURNAL);
+	if (strcmp(kind, "batch") != 0)
 		return false;
 	ring_at_commit(BELL_ARRIVAL);
 	if (nulls[JOURNAL_SENDER] || nulls[JOURNAL_WRITER] || nulls[JOURNAL_CONTENT] || DatumGetInt16(values[JOURNAL_FORMAT]) != BATCH_FORMAT)

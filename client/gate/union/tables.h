@@ -17,6 +17,7 @@
  *	positions.c	sees without SQL that no sequence has to move
  *	fallbacks.c	counts what C handles, and what it leaves to SQL
  *	batches.h	lists the files that seal, store and apply batches
+ *	receipts.h	lists the files that hold a commit until another region has it
  *	join.c	joins the usual arriving states without PL/pgSQL; joining.h lists its files
  *	expressions.c	runs checks, generated columns and indexes under the database's settings
  *	plans.c	keeps lookups on the index of their key
@@ -73,7 +74,10 @@ extern bool take_union_lock(Oid subject, int32 part, LOCKMODE mode, bool waits);
 extern Size bells_size(void);
 extern void bells_startup(void);
 extern void bells_hook(void);
-extern void note_due_bells(void);
+extern bool has_written_queue(const char *table);
+
+/* Returns whether this transaction brings work to the sealer. */
+extern bool note_due_bells(void);
 
 /* For COMMIT PREPARED, which has no transaction event. */
 extern void wake_sealer(void);

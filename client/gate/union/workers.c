@@ -22,6 +22,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
+#include "receipts.h"
 #include "tables.h"
 
 /* A call returns after this time, so it never outlives its caller for long. */
@@ -33,6 +34,7 @@
 #define PACE_MS 20
 #define BUSY_PACE_MS 40
 #define SLOWEST_PACE_MS 200
+#define FASTEST_PACE_MS 10
 
 /* Commits a second, from which the sealer takes the busy pace. */
 #define BUSY_RATE 150
@@ -50,6 +52,7 @@ typedef struct Loop
 	bool		has_more;		/* the next turn needs no ring */
 	int64		tick_at;
 	int64		pause_until;
+	int64		rest_until;		/* a commit that waits for its receipt ends this part of the pause */
 	int			pace;			/* of the sealer, from its first batch on */
 } Loop;
 
@@ -231,14 +234,20 @@ static void
 send_turn(Loop *loop)
 {
 	int64		began = monotonic_ms();
+	char	   *ticket = due_ticket();
 
 	commit_silently();
-	if (loop->has_rung && DatumGetBool(call_sql("seal", 0, NULL)))
+	if ((loop->has_rung || ticket) && DatumGetBool(call_sql("seal", 0, NULL)))
 	{
+		int			bound = union_bound_ms();
+
 		if (loop->pace == 0)
 			loop->pace = sealing_pace();
-		loop->pause_until = began + loop->pace;
+		loop->pause_until = began + FASTEST_PACE_MS;
+		loop->rest_until = began + (bound > 0 ? Min(loop->pace, bound / 10) : loop->pace);
 	}
+	if (ticket)
+		call_sql("request_receipt", 1, (Datum[]) {CStringGetTextDatum(ticket)});
 	if (!loop->is_tick || !(neighbors_have_news() || owes_acknowledgement() || may_lack_batches()))
 		return;
 	commit_step();
@@ -292,6 +301,7 @@ run_loop(Bell bell, void (*turn) (Loop *loop))
 	for (int64 now = monotonic_ms(); now < end && can_move_batches(); now = monotonic_ms())
 	{
 		uint32		former_rings = rings;
+		uint32		urgent_rings = rings_of(BELL_URGENT);
 
 		rings = rings_of(bell);
 		loop.has_rung = loop.is_first_turn || rings != former_rings;
@@ -303,6 +313,7 @@ run_loop(Bell bell, void (*turn) (Loop *loop))
 		commit_step();
 		loop.is_first_turn = false;
 		sleep_until(loop.pause_until);
+		wait_for_ring(BELL_URGENT, urgent_rings, loop.rest_until - monotonic_ms());
 		if (!loop.has_more)
 			wait_for_ring(bell, rings, Min(loop.tick_at, end) - monotonic_ms());
 		CHECK_FOR_INTERRUPTS();

@@ -3,6 +3,7 @@ create or replace function regent.problems() returns table (kind text, text text
 begin
     return query select 'union_link_behind', regent.overload_problems();
     return query select 'union_link_behind', regent.busy_link_problems();
+    return query select * from regent.bound_problems();
     return query select 'union_schema_stuck', regent.holder_problems();
     return query select 'union_schema_stuck', regent.index_problems();
     return query select 'union_schema_differs', regent.difference_problems();

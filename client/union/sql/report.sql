@@ -17,14 +17,15 @@ $$;
 create or replace function regent.describe(state regent.waiting) returns text language plpgsql set lock_timeout = '5ms' as $$
 declare
     key jsonb := regent.key_of(state.table_number, state.state -> 'row');
+    sender text := ', sent by region ' || regent.region_of(state.writer);
     locker xid;
 begin
     if state.reason = 'lock' then execute format('select regent.locker_%s($1)', state.table_number) into locker using key; end if;
-    return left(concat('key ', left(key::text, 80), ', ' || state.error, (
+    return concat(left(concat('key ', left(key::text, 80), ', ' || state.error, (
         select format(', locked by process %s of user %s (%s)', pid, usename, application_name) from pg_stat_activity where backend_xid = locker limit 1
-    )), 200);
+    )), 200), sender);
 exception when lock_not_available then
-    return concat('key ', left(key::text, 80), ', whose table is locked');
+    return concat('key ', left(key::text, 80), ', whose table is locked', sender);
 end $$;
 
 create or replace function regent.database_report(seeks_problems boolean) returns jsonb language plpgsql as $$

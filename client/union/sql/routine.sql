@@ -38,6 +38,7 @@ set plan_cache_mode = force_generic_plan as $$
 begin
     if regent.setup_digest() is distinct from digest then return null; end if;
     perform regent.write_beat('{}', '{}');
+    if to_regproc('regent.bound') is not null then perform regent.follow_bound(rpo_ms, blocks) from regent.bound(); end if;
     return regent.due_chores();
 end $$;
 
@@ -45,7 +46,8 @@ end $$;
 create or replace function regent.has_sign_of_problem() returns boolean language plpgsql stable as $$
 begin
     return exists (select from regent.pending_index) or exists (select from regent.schema_difference)
-        or exists (select from regent.unfinished_build) or exists (select from regent.busy_links());
+        or exists (select from regent.unfinished_build) or exists (select from regent.busy_links())
+        or exists (select from regent.bound_problems());
 end $$;
 
 -- {"is_complete", "report"}. An incomplete report has no hazards, and only the tables whose figures may have changed since the

@@ -45,7 +45,7 @@ async fn a_locked_row_stops_no_other_one_and_the_report_names_its_client() {
     let pid: i32 = client.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
     assert_eq!(
         report.tables[0].waiting[0].detail,
-        format!("key {{\"id\": \"1\"}}, locked by process {pid} of user postgres (test)")
+        format!("key {{\"id\": \"1\"}}, locked by process {pid} of user postgres (test), sent by region 1")
     );
     client.batch_execute("commit").await.unwrap();
     regions.heal().await;

@@ -20,6 +20,7 @@ mod model;
 mod numbers;
 mod oracle;
 mod purger;
+mod receipts;
 mod refusals;
 mod regions;
 mod released;

@@ -22,6 +22,10 @@ begin
         if found then return; end if;
         insert into regent.neighbor values (message.sender, message.writer, clock_timestamp(), message.content, nullif(message.content -> 'pruned', 'null'))
         on conflict do nothing;
+    elsif message.kind = 'receipt_request' then
+        perform regent.give_receipt(message);
+    elsif message.kind = 'receipt' then
+        perform regent.tell_gate('regent.union_receipt', message.content ->> 'ticket');
     elsif message.kind = 'batch' and not exists (select from regent.applied where writer = message.writer and number >= batch_number) then
         insert into regent.batch (writer, number, via, part, format, seen, table_number, is_copy, content)
         values (message.writer, batch_number, message.sender, (message.content -> 'part')::int, message.format, message.content -> 'seen',

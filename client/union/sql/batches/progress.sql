@@ -127,3 +127,120 @@ create or replace function regent.recent_states(wanted int, span interval) retur
     ) as recent (state) left join regent.keyless_tables_with_names() as s on s.number = wanted
     where case when s.number is null then true else not regent.names_missing_object(s, state -> 'row') end
 $$;
+
+-- Commits wait for receipts in the gate: see client/gate/union/receipts.c and docs/internals/protocol/receipts.md.
+
+-- The gate of 1.1.0 lacks these settings.
+create or replace function regent.tell_gate(setting text, message text) returns void language plpgsql as $$
+begin
+    if current_setting(setting, true) is not null then perform set_config(setting, message, true); end if;
+end $$;
+
+-- For the sealer, which has got the ticket before it sealed. The own batches depend on those of former primaries.
+create or replace function regent.request_receipt(ticket text) returns void language plpgsql as $$
+begin
+    insert into regent.journal (sender, format, kind, writer, content)
+    select regent.region(), 2, 'receipt_request', regent.writer(),
+        jsonb_build_object('ticket', ticket, 'batches', coalesce(jsonb_object_agg(key, value), '{}'))
+    from jsonb_each(regent.progress()) where regent.region_of(key) = regent.region();
+end $$;
+
+-- Whether all batches up to {writer: number} are applied or stored. The session remembers that, so it counts a backlog once.
+create or replace function regent.has_stored(batches jsonb) returns boolean language plpgsql as $$
+declare
+    known jsonb := regent.join_vectors(nullif(current_setting('regent_union.stored_batches', true), '')::jsonb, regent.progress());
+begin
+    if exists (
+        select from jsonb_each(batches), regent.number_in(known, key) as reached
+        where value::bigint - reached > (
+            select count(distinct number) from regent.batch where writer = key and number > reached and number <= value::bigint))
+    then
+        return false;
+    end if;
+    perform set_config('regent_union.stored_batches', batches::text, false);
+    return true;
+end $$;
+
+-- A copy can still fail, a leaving region will be gone, and one that is owed rows has skipped batches.
+create or replace function regent.give_receipt(request regent.journal) returns void language plpgsql as $$
+begin
+    if (select state <> 'member' from regent.membership) or exists (select from regent.owed_copy) then return; end if;
+    if not regent.has_stored(request.content -> 'batches') then return; end if;
+    -- A link sends only flushed WAL, and its worker would leave the flush to the WAL writer.
+    if current_setting('synchronous_commit') = 'off' then perform set_config('synchronous_commit', 'local', true); end if;
+    insert into regent.journal (sender, recipient, format, kind, writer, content)
+    values (regent.region(), request.sender, 2, 'receipt', regent.writer(), request.content - 'batches');
+end $$;
+
+-- Whether both links of a neighbor are connected, and either has just carried something. Overload delays only their rows.
+create or replace function regent.is_connected(other smallint) returns boolean language plpgsql as $$
+begin
+    return exists (
+        select from pg_stat_subscription as inward, pg_replication_slots as slot join pg_stat_replication as outward on outward.pid = slot.active_pid
+        where subname = 'regent_from_' || other and received_lsn is not null and slot_name ~ ('^{{slot_prefix}}.*_to_' || other || '_')
+            and slot.database = current_database()
+            and subid in (select s.oid from pg_subscription s join pg_database d on d.oid = subdbid where datname = current_database())
+            and (last_msg_receipt_time > now() - interval '3 s' or reply_time between now() - interval '3 s' and now() + interval '3 s'));
+end $$;
+
+-- Who can give receipts: 'neighbor', 'nobody' for now, or the obstacle 'single' or 'outdated'.
+create or replace function regent.reach() returns text language plpgsql as $$
+declare
+    peer regent.neighbor;
+begin
+    for peer in
+        select * from regent.neighbor where acknowledgement @> '{"gives_receipts": true, "state": "member"}' and acknowledgement -> 'owed' = '{}'
+            and regent.covers(acknowledgement -> 'applied', (select gone from regent.retention))
+    loop
+        if regent.is_recent(peer.arrived_at) and peer.acknowledgement -> 'hears' @> to_jsonb(regent.region()) then return 'neighbor'; end if;
+        if regent.is_connected(peer.region) then return 'neighbor'; end if;
+    end loop;
+    if not exists (select from regent.sent) then return 'single'; end if;
+    return case when regent.has_batches() and exists (
+        select from regent.sent left join regent.neighbor using (region) where (acknowledgement ? 'gives_receipts') is not false
+    ) then 'nobody' else 'outdated' end;
+end $$;
+
+-- regent.bound exists only while there is a bound. The gate reads its body, so it holds from the first commit after a start.
+create or replace function regent.follow_bound(rpo_ms int, blocks boolean) returns void language plpgsql as $$
+declare
+    body text := 'select ' || rpo_ms || ', ' || blocks;
+    former text := (select prosrc from pg_proc where oid = to_regproc('regent.bound'));
+begin
+    if body is null and former is not null then
+        drop function regent.bound;
+    elsif body is distinct from former then
+        execute format('create or replace function regent.bound(out rpo_ms int, out blocks boolean) language sql as %L', body);
+    end if;
+    perform regent.tell_gate('regent.union_bound', concat_ws(' ', regent.reach(), coalesce(rpo_ms, 0), blocks));
+end $$;
+
+create or replace function regent.bound_problems() returns table (kind text, text text) language plpgsql as $$
+declare
+    gate jsonb;
+    bound record;
+    reach text;
+    cause text;
+begin
+    if to_regproc('regent.bound') is null or (select state <> 'member' from regent.membership) then return; end if;
+    select * into bound from regent.bound();
+    gate := current_setting('regent.union_bound', true);
+    reach := regent.reach();
+    cause := case reach
+        when 'single' then 'the union has no other region. Add one'
+        when 'outdated' then 'the other regions are of an earlier release. Upgrade all nodes and agents'
+        when 'nobody' then 'this region reaches no other member. Check its links' end;
+    if gate is null then
+        return query values ('union_bound_suspended', format(
+            'the bound of %s ms is not enforced: the loaded regent_gate is too old. Restart PostgreSQL with `regent restart`', bound.rpo_ms));
+    elsif (gate -> 'is_suspended')::boolean or not regent.has_batches() then
+        return query values ('union_bound_suspended', format('the bound of %s ms is suspended, so more can be lost with this region: %s',
+            bound.rpo_ms, coalesce(cause, 'another region is still catching up. The bound then resumes by itself')));
+    elsif bound.blocks and cause is not null then
+        return query values ('union_link_behind', format(
+            'commits wait for the bound of %s ms: %s, or run `regent union set` with `--policy proceed`', bound.rpo_ms, cause));
+    elsif (gate -> 'is_late')::boolean then
+        return query values ('union_bound_too_short', format('another region confirms writes only after %s ms, so the bound of %s ms '
+            'slows commits down. Raise it with `regent union set --rpo`, or write less', gate -> 'delay_ms', bound.rpo_ms));
+    end if;
+end $$;

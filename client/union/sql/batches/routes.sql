@@ -51,6 +51,7 @@ begin
     return jsonb_build_object('writer', regent.writer(), 'position', pg_current_wal_insert_lsn() - '0/0', 'applied', regent.progress(),
         'members', array(select region from regent.sent), 'gone', (select gone from regent.retention), 'home', regent.home_report(),
         'owed', (select coalesce(jsonb_object_agg(region, id), '{}') from regent.owed_copy), 'state', (select state from regent.membership),
+        'gives_receipts', true,
         'is_copying', exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.unsealed() where is_copy));
 end $$;
 

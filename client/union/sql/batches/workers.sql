@@ -20,13 +20,19 @@ declare
     began timestamptz := clock_timestamp();
     exchange_at timestamptz := began;
     known text := '';
+    ticket text;
     pause float8;
 begin
     while clock_timestamp() - began between '0' and '1 s' loop
         known := regent.wait_for_commit(known, exchange_at);
         commit;
+        ticket := nullif(current_setting('regent.due_ticket', true), '');
         -- Larger batches cost less for each row.
         pause := case when regent.seal() then 0.02 else 0.008 end;
+        if ticket is not null then
+            perform regent.request_receipt(ticket);
+            pause := 0.008;
+        end if;
         commit;
         if clock_timestamp() >= exchange_at then
             exchange_at := clock_timestamp() + case when regent.exchange() then interval '40 ms' else '200 ms' end;

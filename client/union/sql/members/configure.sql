@@ -125,12 +125,12 @@ begin
     end if;
 end $$;
 
--- Follows {regions, leaving, removed, links, keep_bytes}, and returns the standing. `links` has the pairs of the topology,
--- or is null for a mesh. It writes only what has changed.
+-- Follows {regions, leaving, removed, links, keep_bytes, rpo_ms, blocks}, and returns the standing. `links` has the pairs of
+-- the topology, or is null for a mesh. It writes only what has changed.
 create or replace function regent.configure(orders jsonb) returns jsonb language plpgsql strict set session_replication_role = replica as $$
 begin
     if orders -> 'removed' @> to_jsonb(regent.region()) then
-        perform regent.enter_state('removed');
+        perform regent.enter_state('removed'), regent.tell_gate('regent.union_bound', 'removed 0 f');
         return regent.standing();
     elsif (orders -> 'regions' @> to_jsonb(regent.region())) is not true then
         raise exception 'this database is region %, which the orders do not name', regent.region() using errcode = 'invalid_parameter_value';
@@ -147,5 +147,6 @@ begin
     where is_standby = coalesce(nullif(orders -> 'links', 'null') @> jsonb_build_array(array[region, regent.region()]), true);
     update regent.retention set keep_bytes = (orders ->> 'keep_bytes')::bigint where keep_bytes <> (orders ->> 'keep_bytes')::bigint;
     perform regent.follow_own_orders(orders);
+    perform regent.follow_bound((orders ->> 'rpo_ms')::int, orders @> '{"blocks": true}');
     return regent.standing();
 end $$;

@@ -1,4 +1,4 @@
--- The common functions: 61470d2736330d10dfbf73eaa8577d71
+-- The common functions: 195cf50a8f8687b583eeab4fa5625b53
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
