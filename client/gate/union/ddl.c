@@ -222,11 +222,13 @@ run_truncate(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessU
 	{
 		next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
 	}
-	PG_FINALLY();
+	PG_CATCH();
 	{
 		truncation = outer;
+		PG_RE_THROW();
 	}
 	PG_END_TRY();
+	truncation = outer;
 	if (records_builds())
 		call_as_replica("select regent.keep_indexes_invalid()", "", "");
 }

@@ -76,7 +76,7 @@ Datum
 call_with_guard(Guard guard, PGFunction function, FunctionCallInfo fcinfo)
 {
 	Scope		outer = enter_scope(guard);
-	Datum		result;
+	volatile Datum result = 0;
 
 	PG_TRY();
 	{
