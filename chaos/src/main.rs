@@ -27,11 +27,12 @@ struct Args {
 #[derive(Subcommand)]
 enum Command {
     /// Starts three regions with real PostgreSQL servers, and loses the region of the primary
+    #[command(mut_arg("mode", |mode| mode.default_value_if("edge", "true", "bounded 100ms")))]
     Demo {
         /// End after the trials; the exit code is 0 only if all went well
         #[arg(long)]
         once: bool,
-        /// Instead, a web shop with five edge sites and their caches; needs Varnish
+        /// Instead, a web shop with five edge sites and their caches, by default in bounded mode; needs Varnish
         #[arg(long, conflicts_with_all = ["union", "two_regions", "trials", "rtt"])]
         edge: bool,
         /// Instead, a running database becomes active-active in four regions, and one is lost

@@ -43,7 +43,13 @@ impl Browser {
         Ok(ms_since(start))
     }
 
-    async fn request(&mut self, method: &str, path: &str) -> anyhow::Result<Response<String>> {
+    /// Returns the path of the order.
+    pub async fn order(&mut self, product: usize) -> anyhow::Result<String> {
+        let response = self.request("POST", &format!("/products/{product}/orders")).await?;
+        Ok(format!("/orders/{}", response.body().trim()))
+    }
+
+    pub async fn request(&mut self, method: &str, path: &str) -> anyhow::Result<Response<String>> {
         let response = self.0.send_once(method, path).await;
         let (head, body) = response.with_context(|| format!("{method} {path}: no response"))?.into_parts();
         let text = String::from_utf8_lossy(&body).into_owned();

@@ -6,13 +6,16 @@ mod report;
 mod shop;
 mod sites;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use nix::sys::signal::Signal;
 use regent_core::log::replication::Mode;
+use regent_proto::lock::Lock;
 use serde::Serialize;
 
 use super::fault::bring_home;
@@ -94,7 +97,7 @@ async fn show(cluster: &mut Cluster, sites: &mut Sites, mode: Mode) -> anyhow::R
     let limit_ms = Proxied::limit_ms(mode, cluster.round_trips) as f64;
     let edge_lost = lose_edge(cluster, sites).await?;
     is_good &= report::loss(&edge_lost, limit_ms / 2.0);
-    let primary_lost = lose_primary(cluster, sites).await?;
+    let primary_lost = lose_primary(cluster, sites, mode).await?;
     is_good &= report::loss(&primary_lost, limit_ms);
     let round_trips_ms = cluster.round_trips.ms();
     Ok(Figures {
@@ -156,7 +159,15 @@ fn stop_home(cluster: &Cluster) -> anyhow::Result<()> {
     processes::signal_all_under(&cluster.run_dir().region(HOME), Signal::SIGSTOP).map(drop)
 }
 
-async fn lose_primary(cluster: &mut Cluster, sites: &Sites) -> anyhow::Result<Loss> {
+/// One after the other, until the first that fails.
+async fn place_orders(mut customer: Browser, orders: &Mutex<Vec<String>>) -> Infallible {
+    while let Ok(order) = customer.order(7).await {
+        orders.locked().push(order);
+    }
+    std::future::pending().await
+}
+
+async fn lose_primary(cluster: &mut Cluster, sites: &Sites, mode: Mode) -> anyhow::Result<Loss> {
     const UNCHANGED: &str = "/products/5";
     bring_home(cluster, HOME, CALM).await?;
     report::heading(&format!(
@@ -164,8 +175,23 @@ async fn lose_primary(cluster: &mut Cluster, sites: &Sites) -> anyhow::Result<Lo
         REGIONS[HOME], sites.cities[0].edge.region
     ));
     try_join_all(sites.cities.iter().map(|city| measure::cache(city, UNCHANGED))).await?;
-    let impact = measure::impact(sites, &SURVIVORS, || stop_home(cluster)).await?;
+    // In `async`, the shop's database refuses orders.
+    let customer = Browser::open(sites.core[HOME]).await?;
+    let orders = Mutex::new(Vec::new());
+    let impact = tokio::select! {
+        impact = measure::impact(sites, &SURVIVORS, || stop_home(cluster)) => impact?,
+        never = place_orders(customer, &orders), if mode != Mode::Async => match never {},
+    };
     cluster.kill_region(HOME)?;
+    let orders = std::mem::take(&mut *orders.locked());
+    if !orders.is_empty() {
+        let mut clerk = Browser::open(sites.core[SURVIVORS[0]]).await?;
+        for order in &orders {
+            clerk.request("GET", order).await.context("an acknowledged order is lost")?;
+        }
+        report::orders(orders.len());
+    }
+    ensure!(!orders.is_empty() || mode == Mode::Async, "no order has succeeded");
     let invalidation_ms = measure::invalidation(&sites.cities, sites.core[SURVIVORS[0]], 6).await?;
     // Any page may show a commit that the failover lost.
     for city in &sites.cities {

@@ -34,6 +34,10 @@ pub fn line(label: &str, ms: f64) {
     println!("  {label:<48}{ms:>6.0} ms");
 }
 
+pub fn orders(count: usize) {
+    println!("  {:<48}{count:>6}     {}  none is lost", "orders, written with cross_region", mark(true));
+}
+
 /// Returns whether the target is met.
 pub fn invalidation(ms: f64) -> bool {
     let label = "a new price is visible at every edge";
@@ -96,6 +100,7 @@ pub fn how_to_try(cluster: &Cluster, sites: &Sites) {
         println!("  curl -i http://{}/products/7   # {}", city.with_edge, city.edge.region);
     }
     println!("  curl -X PUT http://{}/products/7/price/1250", sites.cities[0].with_edge);
+    println!("  curl -X POST http://{}/products/7/orders", sites.cities[0].with_edge);
     for (name, value) in cluster.variables_of_admin() {
         println!("  export {name}={}", shell_word(&value));
     }

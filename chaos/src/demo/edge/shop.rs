@@ -6,6 +6,8 @@
 //! | `GET /products/7` | The product as JSON, cached for an hour |
 //! | `GET /products/7/report` | The same from a query that takes a second |
 //! | `PUT /products/7/price/1250` | Sets the price in cents |
+//! | `POST /products/7/orders` | The number of a new order, which survives the loss of its region |
+//! | `GET /orders/1` | The order as JSON, from the primary |
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -23,7 +25,15 @@ use tokio_postgres::{Client, Config, NoTls, Row};
 use crate::workload::application::RESULT_LOST;
 
 pub const SCHEMA: &str = "CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL, price int NOT NULL);
-    INSERT INTO products SELECT id, 'Product ' || id, 1000 FROM generate_series(1, 10000) id";
+    INSERT INTO products SELECT id, 'Product ' || id, 1000 FROM generate_series(1, 10000) id;
+    CREATE TABLE orders (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY, product int NOT NULL, price int NOT NULL);
+    CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN PERFORM set_config('regent.durability', 'cross_region', true); RETURN NULL; END $$;
+    CREATE TRIGGER keep BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON orders
+        FOR EACH STATEMENT EXECUTE FUNCTION keep()";
+const ORDER: &str = "SELECT to_json(orders)::text FROM orders WHERE id = $1";
+const NEW_ORDER: &str =
+    "INSERT INTO orders (product, price) SELECT id, price FROM products WHERE id = $1 RETURNING id::text";
 const PRODUCT: &str = "SELECT to_json(products)::text FROM products WHERE id = $1";
 const REPORT: &str = "SELECT to_json(products)::text FROM products, pg_sleep(1) WHERE id = $1";
 const SET_PRICE: &str = "UPDATE products SET price = $2 WHERE id = $1 RETURNING id";
@@ -64,8 +74,19 @@ impl Shop {
             ("GET", ["products", id]) => self.show(PRODUCT, id.parse()?).await,
             ("GET", ["products", id, "report"]) => self.show(REPORT, id.parse()?).await,
             ("PUT", ["products", id, "price", price]) => self.set_price(id.parse()?, price.parse()?).await,
+            ("POST", ["products", id, "orders"]) => self.at_primary(NEW_ORDER, id.parse()?).await,
+            ("GET", ["orders", id]) => self.at_primary(ORDER, id.parse()?).await,
             _ => Ok(plain(StatusCode::NOT_FOUND, "try /products/7")),
         }
+    }
+
+    async fn at_primary(&self, sql: &str, id: i32) -> anyhow::Result<Response<String>> {
+        let mut response = match self.writes.query(sql, &[id]).await? {
+            Some(row) => plain(StatusCode::OK, row.get(0)),
+            None => plain(StatusCode::NOT_FOUND, "no such number"),
+        };
+        response.headers_mut().insert("Cache-Control", "no-store".try_into()?);
+        Ok(response)
     }
 
     async fn set_price(&self, id: i32, price: i32) -> anyhow::Result<Response<String>> {
