@@ -12,7 +12,7 @@ use regent_chaos::demo::{self, fault::Fault};
 use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
 use regent_chaos::wan::stand_alone as wan;
-use regent_chaos::{check, model, played_agents, race, recovery, sim, union, wrong_builds};
+use regent_chaos::{check, durability, model, played_agents, race, recovery, sim, union, wrong_builds};
 use regent_core::log::replication::{DEFAULT_RPO, Mode, Policy};
 
 use super::{Common, Distances, Output, exit, run_until_stopped, until_told_to_stop};
@@ -38,6 +38,8 @@ pub enum Command {
     Live(live::Args),
     /// Lets three regions write the same tables through faults, and checks that they end equal and exact
     Union(union::soak::Args),
+    /// Destroys regions of a group or a union, and checks that the survivors have each cross_region commit
+    Durability(durability::Args),
     /// Runs and interrupts restore, reinit, failover and rejoin among random faults, then follows the status
     Recovery(recovery::Args),
     /// Judges the record of a run again
@@ -222,6 +224,7 @@ impl Command {
         match self {
             Command::Bench { what } => exit(run_until_stopped(false, Box::pin(what.run()))),
             Command::Union(args) => exit(run_until_stopped(false, Box::pin(union::soak::run(args)))),
+            Command::Durability(args) => exit(run_until_stopped(false, Box::pin(durability::run(args)))),
             Command::Recovery(args) => exit(run_until_stopped(false, Box::pin(recovery::run(args)))),
             Command::Sim(args) => exit(sim::run(&args)),
             Command::Model(args) => exit(model::run(&args)),

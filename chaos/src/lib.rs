@@ -26,6 +26,8 @@ pub mod clock;
 pub mod cluster;
 pub mod demo;
 #[cfg(feature = "harness")]
+pub mod durability;
+#[cfg(feature = "harness")]
 pub mod flushes;
 #[cfg(feature = "harness")]
 pub mod half_dead;

@@ -11,6 +11,8 @@ mod bench;
 mod commands;
 #[path = "union/django.rs"]
 mod django;
+#[path = "union/durability.rs"]
+mod durability;
 #[path = "union/members.rs"]
 mod members;
 #[path = "union/proxy.rs"]
@@ -62,6 +64,20 @@ mod on_stage {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_repair_that_leaves_a_difference_fails() {
         run(without_failover(), crate::commands::partial_repair).await;
+    }
+
+    #[test]
+    fn a_group_keeps_its_cross_region_commits_and_with_local_sync_all_of_a_host() {
+        let _turn = ONE_CLUSTER.blocking_lock();
+        let terms = ["--set", "--mode bounded --rpo 100ms --local-sync"];
+        crate::durability::passes(&terms, "--faults host,cut-and-region --rounds 2");
+    }
+
+    #[test]
+    fn a_union_keeps_its_cross_region_commits_and_its_bound() {
+        let _turn = ONE_CLUSTER.blocking_lock();
+        let terms = ["--union", "--set", "--rpo 150ms --policy block", "--within", "150ms"];
+        crate::durability::passes(&terms, "--faults cut-and-region --rounds 1");
     }
 
     #[test]

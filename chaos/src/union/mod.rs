@@ -17,7 +17,7 @@ pub mod shop;
 #[cfg(feature = "harness")]
 pub mod soak;
 #[cfg(feature = "harness")]
-mod speed;
+pub(crate) mod speed;
 pub mod stage;
 #[cfg(feature = "harness")]
 mod storage;

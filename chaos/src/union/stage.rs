@@ -38,6 +38,8 @@ pub struct Layout {
     /// Load takes both processors of a small machine, and a lease has to last through that. `None`: the default.
     pub ttl_ms: Option<u32>,
     pub standbys: Standbys,
+    /// Unless it is empty, there is only the first group, with an instance in each of these regions.
+    pub spread: Vec<usize>,
     /// The programs of a release, with which all regions begin.
     pub older: Option<Programs>,
 }
@@ -93,6 +95,7 @@ impl Layout {
             has_logical_wal: true,
             ttl_ms: Some(1000),
             standbys: Standbys::InFirstRegion,
+            spread: Vec::new(),
             older: None,
         }
     }
@@ -133,12 +136,13 @@ impl Stage {
     fn start(layout: &Layout) -> anyhow::Result<Stage> {
         let mut cluster = Cluster::start(layout.options()?)?;
         let mut groups = Vec::new();
-        for region in 0..cluster.regions() {
+        for region in 0..if layout.spread.is_empty() { cluster.regions() } else { 1 } {
             let has_standby =
                 matches!((layout.standbys, region), (Standbys::Everywhere, _) | (Standbys::InFirstRegion, 0));
-            let letters = ["a", "b"].iter().take(if has_standby { 2 } else { 1 });
-            let members =
-                letters.map(|letter| cluster.new_member(format!("{}-{letter}", group(region)), region));
+            let at_home = vec![region; if has_standby { 2 } else { 1 }];
+            let places = ('a'..).zip(if layout.spread.is_empty() { &at_home } else { &layout.spread });
+            let members = places
+                .map(|(letter, place)| cluster.new_member(format!("{}-{letter}", group(region)), *place));
             groups.push(Group { name: group(region), members: members.collect::<anyhow::Result<_>>()? });
         }
         let mut machines = Vec::new();
@@ -162,9 +166,10 @@ impl Stage {
             .ttl_ms
             .map(|ttl| format!("--ttl-ms {ttl} --suspicion-ms {}", ttl + 200))
             .unwrap_or_default();
-        for region in 0..self.cluster.regions() {
-            let electorate =
-                self.cluster.node_ids(region).iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+        for region in 0..self.groups.len() {
+            let regions = if layout.spread.is_empty() { &[region][..] } else { &ALL };
+            let nodes = regions.iter().flat_map(|region| self.cluster.node_ids(*region));
+            let electorate = nodes.map(|id| id.to_string()).collect::<Vec<_>>().join(",");
             let create =
                 format!("group create {0} --first {0}-a --electorate {electorate} {timers}", group(region));
             until("the group is made", async || {
@@ -174,7 +179,7 @@ impl Stage {
             })
             .await?;
         }
-        if layout.standbys == Standbys::InFirstRegion {
+        if layout.standbys == Standbys::InFirstRegion && layout.spread.is_empty() {
             let sync = format!("group set {} --mode sync --sync-count 1 --policy proceed", group(0));
             until("the first group has its standby", async || self.succeed(&sync).await).await?;
         }
@@ -234,7 +239,7 @@ impl Stage {
     }
 
     /// Asks the node in the group's region, which may be cut off.
-    async fn group_status(&self, region: usize) -> anyhow::Result<GroupStatus> {
+    pub async fn group_status(&self, region: usize) -> anyhow::Result<GroupStatus> {
         let admin = Admin::at(&self.cluster, &[region])?;
         let mut status = Box::pin(admin.client().status(&[GroupName::new(group(region))?])).await?;
         status.groups.pop().context("the node does not know the group")
@@ -242,7 +247,7 @@ impl Stage {
 
     /// Waits until every group has a primary, and each one with a standby can fail over.
     pub async fn until_calm(&self) -> anyhow::Result<()> {
-        for region in 0..self.cluster.regions() {
+        for region in 0..self.groups.len() {
             self.primary(region).await?;
             if self.groups[region].members.len() > 1 {
                 self.until_standby_is_ready(region).await?;
@@ -320,8 +325,8 @@ impl Stage {
     /// How the application of a region connects: to whichever of its instances accepts writes.
     pub fn application(&self, region: usize) -> Config {
         let mut config = Config::new();
-        for machine in self.machines.iter().filter(|machine| machine.region == region) {
-            config.host(machine.address.ip().to_string()).port(machine.address.port());
+        for member in &self.groups[region].members {
+            config.host(member.address().ip().to_string()).port(member.address().port());
         }
         config
             .user("app")

@@ -21,7 +21,7 @@ use results::Results;
 use std::time::Duration;
 
 /// Links that wake for each packet would take much CPU time, and most from the system that sends more packets.
-pub(super) const LINK_TICK: Duration = Duration::from_millis(4);
+pub(crate) const LINK_TICK: Duration = Duration::from_millis(4);
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of mesh, hub and standbys")]
