@@ -95,6 +95,10 @@ fn union_settings(group: &Group, topology: &Topology, route: Route) -> Vec<Strin
     }
     let mut lines =
         vec!["a group in each region, with only the local nodes in its electorate".to_owned(), create];
+    if let Some(rpo) = group.union_rpo {
+        let policy = if group.policy == Some(Policy::Block) { " --policy block" } else { "" };
+        lines.push(format!("regent union set {name} --rpo {}ms{policy}", rpo.as_millis()));
+    }
     if route == Route::Proxy {
         lines.push(format!("regent-proxy --union {name} in each region, with --home for migrations"));
     }

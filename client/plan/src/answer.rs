@@ -116,6 +116,8 @@ pub struct Moment {
     pub primary: Option<RegionName>,
     pub stop: Option<Stop>,
     pub commit_ms: Option<f64>,
+    /// With `regent.durability = cross_region`. `None` if such a commit cannot succeed.
+    pub cross_region_commit_ms: Option<f64>,
     /// Of one session. `None` if standbys do not limit it.
     pub commits_a_second: Option<f64>,
     pub passing_percent: Option<f64>,
@@ -380,6 +382,7 @@ fn moment(setting: &Setting, state: Result<&State, Stop>) -> Moment {
             .then(|| setting.sites[state.primary].whole_zone()),
         streams: streams(setting.design, setting.network, setting.group, &state.writers, &state.damage),
         commit_ms: Some(ms(commit.usual)),
+        cross_region_commit_ms: setting.cross_region_commit(state).map(ms),
         commits_a_second: (!commit.usual.is_zero()).then(|| rounded(1e3 / ms(commit.usual), 1)),
         passing_percent: Some(rounded(commit.passing * 100.0, 1)),
     }

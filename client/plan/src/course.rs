@@ -7,6 +7,7 @@ use crate::units::ms;
 use crate::zones::{Part, Site};
 use regent_core::budget::longer_ttl;
 use regent_core::ids::RegionName;
+use regent_core::log::replication::Policy;
 use std::time::Duration;
 
 pub struct Course<'a> {
@@ -220,9 +221,14 @@ fn lost(setting: &Setting, before: &State, successor: Option<usize>, damage: &Da
 fn unsent(setting: &Setting, before: &State, damage: &Damage) -> Lost {
     let dead = before.writers.iter().filter(|writer| !setting.is_up(**writer, damage));
     let times: Option<Vec<Duration>> =
-        dead.map(|writer| setting.time_to_safety(before, *writer, damage)).collect();
+        dead.clone().map(|writer| setting.time_to_safety(before, *writer, damage)).collect();
+    let dead = dead.count();
     match times {
-        Some(times) => times.into_iter().max().map_or(Lost::Nothing, Lost::Unsent),
+        Some(times) => times.into_iter().max().map_or(Lost::Nothing, |time| match setting.group.union_rpo {
+            // Only the first region that stores a batch has to answer.
+            Some(bound) if setting.group.policy == Some(Policy::Block) && dead == 1 => Lost::Bounded(bound),
+            _ => Lost::Unsent(time),
+        }),
         None if (0..setting.sites.len()).any(|instance| setting.is_up(instance, damage)) => Lost::Unlimited,
         None => Lost::Everything,
     }

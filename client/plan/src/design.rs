@@ -72,6 +72,8 @@ pub struct Group {
     pub electorate: Option<Vec<Member>>,
     pub mode: Mode,
     pub has_local_sync: bool,
+    /// The bound of a union. `policy` says whether a region that is cut off blocks.
+    pub union_rpo: Option<Duration>,
     /// The terms that are chosen. The others are those of a new group, or those that the distances need.
     pub policy: Option<Policy>,
     pub ttl: Option<Duration>,
@@ -222,6 +224,7 @@ impl Group {
             electorate: None,
             mode: Mode::Async,
             has_local_sync: false,
+            union_rpo: None,
             policy: None,
             ttl: None,
             suspicion: None,

@@ -469,7 +469,29 @@ impl<'a> Setting<'a> {
         Some((*heir, Gap::calculated(time, origin)))
     }
 
+    /// The wait of a commit with `regent.durability = cross_region`. `None` if it is refused, or never ends.
+    pub fn cross_region_commit(&self, state: &State) -> Option<Duration> {
+        if self.group.topology().is_some() {
+            return self.receipt_time(state);
+        }
+        let confirmers = self.confirmers(state);
+        let way = |standby: &usize| self.between(state.primary, *standby, &state.damage);
+        let remote = confirmers.iter().filter(|standby| self.region(**standby) != self.region(state.primary));
+        let nearest = remote.filter_map(way).min().filter(|_| self.terms.mode.waits_for_standbys())?;
+        let all = confirmers.iter().filter_map(way).max().filter(|_| self.terms.mode.rpo().is_some());
+        Some(nearest.max(all.unwrap_or(self.commit(state).usual)))
+    }
+
     pub fn commit(&self, state: &State) -> Commit {
+        if let Some((bound, receipt)) = self.group.union_rpo.zip(self.receipt_time(state))
+            && receipt > bound
+        {
+            return Commit {
+                usual: Duration::ZERO,
+                longest: receipt,
+                passing: bound.div_duration_f64(bound + receipt),
+            };
+        }
         let mode = self.terms.mode;
         let way = |standby: &usize| self.between(state.primary, *standby, &state.damage);
         let (local, distant): (Vec<usize>, Vec<usize>) = self

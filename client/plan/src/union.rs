@@ -162,6 +162,13 @@ impl<'a> Setting<'a> {
         })
     }
 
+    /// How long the slowest region waits for a receipt from its nearest neighbor. `None` if one has no neighbor.
+    pub fn receipt_time(&self, state: &State) -> Option<Duration> {
+        let times =
+            state.writers.iter().map(|writer| self.hops(state, *writer)?.iter().map(|hop| hop.lag * 2).min());
+        times.collect::<Option<Vec<_>>>()?.into_iter().max()
+    }
+
     /// How long a commit of this primary takes to the first server that survives the damage.
     pub fn time_to_safety(&self, before: &State, writer: usize, damage: &Damage) -> Option<Duration> {
         let survivors = (0..self.sites.len()).filter(|other| self.is_up(*other, damage));

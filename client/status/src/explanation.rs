@@ -100,12 +100,16 @@ pub fn most_recent(history: &FullHistory) -> Option<Epoch> {
     moved.or(epochs.last()).copied()
 }
 
+const UNKNOWN: &str = "Whether clients got an acknowledgement is unknown.";
+const CROSS_REGION: &str =
+    "Unless the mode had changed to async, no acknowledged cross_region commit is lost.";
+
 /// What is known about the commits in the lost WAL of an epoch.
 pub fn acknowledgement(history: &FullHistory, epoch: Epoch) -> &'static str {
     if history.unacknowledged_epochs.contains(&epoch) {
         "No client that waited for a synchronous standby got an acknowledgement."
     } else {
-        "Whether clients got an acknowledgement is unknown."
+        UNKNOWN
     }
 }
 
@@ -379,6 +383,9 @@ impl<'a> Facts<'a> {
         let mut lines: Vec<String> = tails.collect();
         if self.logged.iter().flat_map(|change| &change.tails).any(|tail| tail.commits > 0) {
             lines.push(self.acknowledgement.to_owned());
+            if self.acknowledgement == UNKNOWN && !self.is_ordered() {
+                lines.push(CROSS_REGION.to_owned());
+            }
         }
         if self.is_replacement {
             return [loss_of_replacement(self.intervention), lines].concat();

@@ -34,6 +34,8 @@ pub struct Details {
     lags: Vec<([String; 2], f64)>,
     union_lags: Vec<([String; 2], f64)>,
     union_cases: Vec<([String; 1], f64)>,
+    union_bounds: Vec<([String; 1], f64)>,
+    confirmers: Vec<([String; 2], f64)>,
     failovers: Vec<([String; 3], f64)>,
     pauses: Vec<([String; 1], f64)>,
     backup_ages: Vec<([String; 1], f64)>,
@@ -69,6 +71,10 @@ impl Details {
         scrape.gauges("regent_node_union_lag_seconds", help, ["group", "about_region"], self.union_lags);
         let help = "Cases of rejected writes in a group's union that are neither restored nor dismissed.";
         scrape.gauges("regent_node_union_rejected_writes", help, ["group"], self.union_cases);
+        let help = "The bound of a group's union, if it has one.";
+        scrape.gauges("regent_node_union_rpo_seconds", help, ["group"], self.union_bounds);
+        let help = "Standbys that confirm commits and may take over: `local` ones, and `remote` ones for cross_region commits.";
+        scrape.gauges("regent_node_confirming_standbys", help, ["group", "place"], self.confirmers);
         let help = "Time since the end of a group's last backup.";
         scrape.gauges("regent_node_backup_age_seconds", help, ["group"], self.backup_ages);
         let help = "Time since the primary last archived a WAL file.";
@@ -161,6 +167,17 @@ impl Details {
         }
         if let Some(report) = knowledge.union_report(state, group, now) {
             self.union_cases.push(([name.to_owned()], report.database.open_cases as f64));
+        }
+        if let Some(bound) = state.union_of(&group.name).and_then(|union| union.layout.bound) {
+            self.union_bounds.push(([name.to_owned()], bound.rpo.as_secs_f64()));
+        }
+        if let Some(primary) = &group.primary {
+            let confirmers = group.succession.iter().filter(|_| group.terms.mode.waits_for_standbys());
+            let (local, remote): (Vec<_>, Vec<_>) =
+                confirmers.partition(|one| group.are_neighbors(primary, one));
+            let counts = [("local", local.len()), ("remote", remote.len())];
+            self.confirmers
+                .extend(counts.map(|(place, count)| ([name, place].map(String::from), count as f64)));
         }
         if let Some(change) =
             knowledge.last_change(group, |reason| !matches!(reason, Reason::Switchover | Reason::First))

@@ -63,6 +63,7 @@ pub struct GroupKeys {
     pub policy: Option<String>,
     #[serde(default)]
     pub local_sync: bool,
+    pub rpo: Option<String>,
     pub cpus: Option<u16>,
     pub disk: Option<String>,
     pub restarts: Option<u16>,

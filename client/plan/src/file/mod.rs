@@ -305,6 +305,7 @@ impl Reader<'_> {
             mode: if is_union { None } else { self.value((path, "mode"), &keys.mode, mode) }
                 .unwrap_or(Mode::Async),
             has_local_sync: keys.local_sync,
+            union_rpo: self.value((path, "rpo"), &keys.rpo, parse_span),
             policy: self.value((path, "policy"), &keys.policy, |text| plain(text).to_lowercase().parse()),
             ttl: self.value((path, "ttl"), &keys.ttl, parse_span),
             suspicion: self.value((path, "suspicion"), &keys.suspicion, parse_span),
@@ -315,6 +316,12 @@ impl Reader<'_> {
             ..Group::new(name, instances)
         };
         self.checked(&format!("{path}.mode"), group.check_mode(group.mode));
+        if group.union_rpo.is_some() && !is_union {
+            self.wrong(
+                &format!("{path}.rpo"),
+                "it is only for a union. Otherwise write mode = \"bounded 100ms\"",
+            );
+        }
         if group.has_local_sync && group.mode.rpo().is_none() {
             self.wrong(&format!("{path}.local_sync"), "it is only for the mode bounded".to_owned());
         }

@@ -48,6 +48,7 @@ pub fn write(design: &Design) -> String {
             ("edges", (!group.edges.is_empty()).then(|| members(&group.edges))),
             ("policy", group.policy.map(quoted)),
             ("local_sync", group.has_local_sync.then(|| "true".to_owned())),
+            ("rpo", group.union_rpo.filter(|_| group.topology().is_some()).map(span)),
             ("ttl", group.ttl.map(span)),
             ("suspicion", group.suspicion.map(span)),
             ("promotion_io", group.promotion_io.map(span)),

@@ -108,6 +108,8 @@ fn present(times: &Times) -> Vec<String> {
         }
         (None, None) => format!("the primary is in {primary}"),
     }));
+    let slower = times.now.cross_region_commit_ms.filter(|wait| Some(*wait) > *commit_ms);
+    lines.extend(slower.map(|wait| format!("a cross_region commit waits for {}", span(wait))));
     // After an event they are among what is worse.
     let named: Vec<&String> =
         times.what_if.iter().flat_map(|loss| &loss.worse).map(|drawback| &drawback.text).collect();

@@ -229,3 +229,29 @@ fn a_large_plan_is_summarised_with_the_worst_group_first() {
             && all.len() > 120
     );
 }
+
+#[test]
+fn a_cross_region_commit_waits_for_the_nearest_other_region() {
+    let wait = |regions: &[&str], keys: &str| {
+        times(&planned(&shop(regions, &format!("{keys}\n{LINKS}")))).now.cross_region_commit_ms
+    };
+    assert_eq!(wait(&CORE, "mode = 'async'"), None);
+    assert_eq!(wait(&CORE, "mode = 'bounded 100ms'"), Some(60.0));
+    assert_eq!(wait(&CORE, "mode = 'sync 2'"), Some(80.0));
+    assert_eq!(wait(&CORE, "mode = 'union'"), Some(110.0));
+    let two_at_home = ["us-east-1", "us-east-1", "us-west-2", "eu-west-1"];
+    assert_eq!(wait(&two_at_home, "mode = 'bounded 100ms'\nlocal_sync = true"), Some(60.0));
+}
+
+#[test]
+fn the_bound_of_a_union_meets_an_aim_only_if_it_blocks() {
+    let with = |keys: &str| {
+        planned(&shop(&CORE, &format!("mode = 'union'\n{keys}\n[aims]\nrpo = '200ms'\n{LINKS}")))
+    };
+    let blocking = with("rpo = '150ms'\npolicy = 'block'");
+    assert_eq!(times(&blocking).losses[0].lost_most_ms, Some(150.0));
+    assert_eq!(verdict(&blocking, "rpo"), Verdict::Met);
+    assert!(blocking.settings.iter().any(|line| line.ends_with("--rpo 150ms --policy block")));
+    assert_ne!(verdict(&with("rpo = '150ms'"), "rpo"), Verdict::Met);
+    assert!(times(&with("rpo = '50ms'")).now.passing_percent < Some(50.0));
+}
