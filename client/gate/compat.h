@@ -16,7 +16,11 @@
 #include "access/xlogrecovery.h"
 #endif
 #include "portability/instr_time.h"
+#include "replication/syncrep.h"
 #include "utils/guc.h"
+#if PG_VERSION_NUM >= 160000
+#include "utils/guc_hooks.h"
+#endif
 #include "utils/guc_tables.h"
 
 /* Like Assert(), but tests can turn it on in a server that was built without assertions. */

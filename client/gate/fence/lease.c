@@ -232,10 +232,13 @@ lease_promise(void)
 	return (Promise) {word & ((UINT64CONST(1) << MOST_PLACES) - 1), (Obstacle) (word >> COUNT_SHIFT & 0x7f), word >> 63};
 }
 
+/* They hold through a restart of the agent.  An older one never clears them, but it does stop asking. */
 uint64
 lease_local_places(void)
 {
-	return lease == NULL ? 0 : __atomic_load_n(&lease->local_places, __ATOMIC_SEQ_CST);
+	Asked		asked = lease_asked();
+
+	return lease == NULL ? 0 : __atomic_load_n(&lease->local_places, __ATOMIC_SEQ_CST) & (asked.first | asked.second);
 }
 
 /* The place of the standby with that name (an FNV-1a); MOST_PLACES if it has none. */

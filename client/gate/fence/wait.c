@@ -43,6 +43,14 @@ session_level(void)
 	return own_level == NO_LEVEL ? synchronous_commit : own_level;
 }
 
+/* PostgreSQL takes the queue in which it waits from the setting's hook. */
+static void
+set_level(int level)
+{
+	synchronous_commit = level;
+	assign_synchronous_commit(level, NULL);
+}
+
 /*
  * Under a bound PostgreSQL need not wait until each commit reaches the standbys.
  * So the gate lowers synchronous_commit, for this commit only.
@@ -61,13 +69,13 @@ wait_instead_of_postgres(void)
 	if (own_level == NO_LEVEL && waits_for_other_region())
 	{
 		own_level = synchronous_commit;
-		synchronous_commit = Max(synchronous_commit, SYNCHRONOUS_COMMIT_REMOTE_FLUSH);
+		set_level(Max(synchronous_commit, SYNCHRONOUS_COMMIT_REMOTE_FLUSH));
 	}
 	if (own_level == NO_LEVEL && lease_rpo_ns() != 0 &&
 		synchronous_commit > SYNCHRONOUS_COMMIT_LOCAL_FLUSH && synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_APPLY)
 	{
 		own_level = synchronous_commit;
-		synchronous_commit = SYNCHRONOUS_COMMIT_LOCAL_FLUSH;
+		set_level(SYNCHRONOUS_COMMIT_LOCAL_FLUSH);
 	}
 }
 
@@ -81,7 +89,7 @@ void
 wait_no_longer(void)
 {
 	if (own_level != NO_LEVEL)
-		synchronous_commit = own_level;
+		set_level(own_level);
 	own_level = NO_LEVEL;
 }
 
@@ -97,11 +105,11 @@ is_probe(void)
 	return session_level() < SYNCHRONOUS_COMMIT_REMOTE_FLUSH && is_agent();
 }
 
-/* With --local-sync.  A session waives that as it would in the mode "sync". */
+/* With --local-sync.  A session waives that with a level that waits for no standby. */
 static bool
 is_confirmed_locally(XLogRecPtr end)
 {
-	return XLogRecPtrIsInvalid(end) || session_level() < SYNCHRONOUS_COMMIT_REMOTE_FLUSH ||
+	return XLogRecPtrIsInvalid(end) || session_level() <= SYNCHRONOUS_COMMIT_LOCAL_FLUSH ||
 		confirmed_by((Asked) {lease_local_places(), 0}) >= end;
 }
 

@@ -309,9 +309,10 @@ impl LeaseFile {
         // What is promised less comes before the confirmers change, and what is promised more after that.
         page.promise.fetch_and(promise | u64::MAX << MOST_PLACES, SeqCst);
         self.name_places(places);
-        page.local.store(durability.local, SeqCst);
+        page.local.fetch_or(durability.local, SeqCst);
         self.set_rpo(rpo);
         self.set_confirm(confirm);
+        page.local.store(durability.local, SeqCst);
         page.promise.store(promise, SeqCst);
         page.promised_by.store(self.incarnation, SeqCst);
         self.open_until(epoch, deadline_ns);

@@ -52,6 +52,7 @@ mutants! {
     CrossRegionByOneStandby: "A cross-region commit is acknowledged before every standby that may take over has it.",
     OlderGateTakesOver: "An instance that ignores regent.durability may take over.",
     LocalStandbyNotAwaited: "With --local-sync, commits do not wait for the standby in the primary's region.",
+    LocalStandbyNotAsked: "With --local-sync, a distant heir does not fetch what the local standby has.",
     LocalStandbyLast: "With --local-sync, a distant standby stays ahead of the local one in the succession.",
     LostNeighborNamed: "A witness votes for a standby that has fallen silent together with its primary.",
     // Forced failovers and two regions.

@@ -204,8 +204,11 @@ async fn with_local_sync_each_commit_waits_for_the_near_standby_alone() {
     sql(&site.watcher, INSERT).await.unwrap();
     near.signal(Signal::SIGSTOP);
     let (_, commit) = site.waits(INSERT, "Extension").await;
+    let (_, written) =
+        site.waits(&format!("SET synchronous_commit = remote_write; {INSERT}"), "Extension").await;
     sql(&site.server.connect_with("-c synchronous_commit=local").await, INSERT).await.unwrap();
     assert!(!commit.is_finished());
     near.signal(Signal::SIGCONT);
     passes(commit).await;
+    passes(written).await;
 }

@@ -40,12 +40,18 @@ impl GroupWitness {
         let terms = &self.durable.group.terms;
         let has_to_wait = needs_standby(terms) && !proceeds_alone(terms, !vote.rest.is_empty());
         let has_all = vote.reason == Reason::Switchover;
-        if !has_to_wait || has_all || self.heir_gathers() || mutant::on(Mutant::HeirStaysBehind) {
+        if has_all || self.heir_gathers() || mutant::on(Mutant::HeirStaysBehind) {
             return;
         }
         let Some(heir) = self.hears(&vote.named, now).filter(|heir| heir.role == Role::Standby) else {
             return;
         };
+        if let Some(local) = self.local_standby_ahead(heir, now) {
+            return out.push(Effect::Tell(vote.named.clone(), position_of(local)));
+        }
+        if !has_to_wait {
+            return;
+        }
         let (leading, trailing): (Vec<&Report>, Vec<&Report>) = self
             .next_confirmers(vote, now)
             .filter(|other| other.position.timeline == heir.position.timeline)
@@ -58,6 +64,23 @@ impl GroupWitness {
         if !can_confirm_soon || !vote.rest.is_empty() {
             out.extend(leading.into_iter().map(|other| Effect::Tell(vote.named.clone(), position_of(other))));
         }
+    }
+
+    /// Rule "The local standby has every commit" in `docs/internals/protocol/durability.md`.
+    fn local_standby_ahead(&self, heir: &Report, now: Time) -> Option<&Report> {
+        let group = &self.durable.group;
+        let primary = group
+            .primary
+            .as_ref()
+            .filter(|_| group.terms.has_local_sync && !mutant::on(Mutant::LocalStandbyNotAsked))?;
+        let recently_heard = self.heard.values().filter(|heard| now < heard.at + self.suspicion() / 2);
+        let ahead = recently_heard.map(|heard| &heard.report).filter(|other| {
+            other.role == Role::Standby
+                && group.are_neighbors(primary, &other.instance)
+                && other.position.timeline == heir.position.timeline
+                && other.position.flushed > heir.position.flushed
+        });
+        ahead.max_by_key(|other| other.position.flushed)
     }
 
     /// The reports of the successors in the vote, or else of all standbys that its heir may choose.

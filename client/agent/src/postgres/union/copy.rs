@@ -166,6 +166,8 @@ impl Server {
         conninfo::pair(&mut target, "port", &self.settings.port.to_string());
         conninfo::pair(&mut target, "user", &self.settings.superuser);
         conninfo::pair(&mut target, "dbname", database);
+        // The gate exempts it from a default of `regent.durability`, which has no place in `RESTORER` for an older gate.
+        conninfo::pair(&mut target, "application_name", "regent-agent");
         self.tool(binary).env("PGOPTIONS", RESTORER).args(["--no-password", "--dbname", &target])
     }
 }

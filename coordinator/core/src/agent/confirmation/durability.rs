@@ -52,9 +52,10 @@ impl Confirmation {
         }
         let is_remote = |name: &&InstanceName| {
             group.instances.contains_key(*name)
+                && !never_promoted(group, name)
                 && (!group.are_neighbors(me, name) || mutant::on(Mutant::NeighborCountsAsRemote))
         };
-        if group.instances.keys().filter(is_remote).all(|name| never_promoted(group, name)) {
+        if !group.instances.keys().any(|name| is_remote(&name)) {
             return CrossRegion::OneRegion;
         }
         // After a change from `async`, a majority may still name a standby that confirms nothing.

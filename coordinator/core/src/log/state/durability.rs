@@ -13,11 +13,13 @@ impl Group {
         region(one).is_some() && region(one) == region(other)
     }
 
-    /// Whether the instance would ignore `regent.durability` as the primary, although clients may rely on it.
+    /// Whether the instance would ignore `regent.durability` or `--local-sync` as the primary, although clients may rely on it.
     /// Rule "An older instance does not take over" in `docs/internals/protocol/durability.md`.
     pub fn would_ignore_durability(&self, report: &Report) -> bool {
         let is_older = report.level < Level::NINTH || report.knows_durability == Some(false);
-        self.terms.knows_durability && is_older && !mutant::on(Mutant::OlderGateTakesOver)
+        (self.terms.knows_durability || self.terms.has_local_sync)
+            && is_older
+            && !mutant::on(Mutant::OlderGateTakesOver)
     }
 
     pub(super) fn note_durability(&mut self) -> Applied {
