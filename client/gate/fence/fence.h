@@ -37,6 +37,7 @@ typedef struct Listener
 	void		(*after_checks) (XLogRecPtr end);	/* must not fail; `end` is invalid if no standby needs it */
 	void		(*before_prepared_record) (void);	/* of a COMMIT PREPARED */
 	void		(*after_catchable_refusal) (void);
+	void		(*before_verdict) (bool *is_held);	/* on commits without an answer; it is false at first */
 } Listener;
 
 extern void add_listener(const Listener *listener);
@@ -86,6 +87,9 @@ extern bool is_exempt_from_durability(void);
 
 /* Up to where WAL is on every later primary, and in another region. */
 extern XLogRecPtr confirmed_across_regions(void);
+
+/* Whether a listener would not yet acknowledge a commit whose session has ended. */
+extern bool are_verdicts_held(void);
 
 /* ---------- bound.c ---------- */
 

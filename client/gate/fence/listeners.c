@@ -23,3 +23,12 @@ add_listener(const Listener *listener)
 		elog(FATAL, "regent gate: too many listeners");
 	listeners[listener_count++] = listener;
 }
+
+bool
+are_verdicts_held(void)
+{
+	bool		is_held = false;
+
+	TELL_LISTENERS(before_verdict, &is_held);
+	return is_held;
+}

@@ -409,6 +409,8 @@ answer_questions(void)
 	is_final = is_history_final(history, &confirmed);
 	if (!is_final && !is_tentative)
 		return "pending";
+	if (are_verdicts_held())
+		confirmed = InvalidXLogRecPtr;
 	initStringInfo(&words);
 	foreach(cell, findings.questions)
 	{

@@ -88,6 +88,9 @@ static FullTransactionId made_trigger_in;
 /* The last one with any such statement. */
 static FullTransactionId defined_in;
 
+/* The last one with a statement whose writes no batch carries and no other hook sees. */
+static FullTransactionId stayed_in;
+
 /* A dump restores its materialized views beside its event triggers. */
 static bool
 changes_schema(Node *stmt)
@@ -116,6 +119,7 @@ static void
 enter_utility(UTILITY_PARAMETERS)
 {
 	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
+	bool		stays = IsA(pstmt->utilityStmt, RefreshMatViewStmt) || IsA(pstmt->utilityStmt, GrantRoleStmt);
 	bool		makes_trigger = IsA(pstmt->utilityStmt, CreateEventTrigStmt);
 	bool		is_definition;
 	bool		is_uncaptured;
@@ -133,6 +137,8 @@ enter_utility(UTILITY_PARAMETERS)
 	hooks->utility(UTILITY_ARGUMENTS);
 	if (is_definition)
 		defined_in = GetTopFullTransactionIdIfAny();
+	if (stays)
+		stayed_in = GetTopFullTransactionIdIfAny();
 	if (is_uncaptured)
 		uncaptured_in = GetTopFullTransactionIdIfAny();
 	if (makes_trigger)
@@ -223,7 +229,7 @@ has_local_definitions(void)
 {
 	FullTransactionId own = GetTopFullTransactionId();
 
-	return FullTransactionIdEquals(uncaptured_in, own) ||
+	return FullTransactionIdEquals(uncaptured_in, own) || FullTransactionIdEquals(stayed_in, own) ||
 		(FullTransactionIdEquals(defined_in, own) && !has_written_queue("outbox") && !(MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE));
 }
 
@@ -253,7 +259,7 @@ installed_hooks(void)
 void
 install_union(void)
 {
-	static const Listener listener = {.before_commit = before_commit, .choose_keeper = choose_keeper};
+	static const Listener listener = {.before_commit = before_commit, .choose_keeper = choose_keeper, .before_verdict = hold_verdicts};
 
 	define_fallbacks();
 	add_shared_memory(fallbacks_size, fallbacks_startup, NULL);

@@ -67,6 +67,7 @@ typedef struct Ledger
 	uint64		opened_at;
 	uint64		wanted;			/* the highest ticket that needs a receipt */
 	uint64		stored;			/* all commits up to this ticket are in another region */
+	uint64		abandoned;		/* the highest ticket whose session has ended without an answer */
 	uint64		resumes_at;		/* the bound is suspended until this ticket is stored */
 	uint64		late_since;		/* the arrivals of the first and the last of a run of late receipts */
 	uint64		late_until;
@@ -286,10 +287,28 @@ wait_after_locks(ResourceReleasePhase phase, bool is_commit, bool is_top_level, 
 		obstacle = sleep_or_give_up();
 	}
 	ConditionVariableCancelSleep();
+	if (obstacle)
+	{
+		LWLockAcquire(lock, LW_EXCLUSIVE);
+		ledger->abandoned = Max(ledger->abandoned, ticket);
+		LWLockRelease(lock);
+	}
 	ticket = 0;
 	is_bounded = is_cross_region = false;
 	if (obstacle)
 		end_without_answer("commit", obstacle);
+}
+
+/* The proxy asks in another database. */
+void
+hold_verdicts(bool *is_held)
+{
+	LWLockAcquire(lock, LW_SHARED);
+	for (Ledger *other = ledgers; other < ledgers + MaxBackends && OidIsValid(other->database); other++)
+		if (other->stored < other->abandoned && other->rpo_ms > 0 && other->reach != REACH_REMOVED &&
+			(other->blocks || other->stored >= other->resumes_at))
+			*is_held = true;
+	LWLockRelease(lock);
 }
 
 /* ---------- what the SQL asks and tells ---------- */

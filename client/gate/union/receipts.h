@@ -25,6 +25,9 @@ extern void receipts_hooks(void);
 extern void hold_commit_to_bound(void);
 extern void hold_commit_until_stored(bool has_batches);
 
+/* The verdict "committed" would acknowledge a commit whose wait for the bound was interrupted. */
+extern void hold_verdicts(bool *is_held);
+
 /* For the drop of the schema.  No receipt will come any more. */
 extern void end_receipts(void);
 

@@ -213,6 +213,7 @@ async fn what_no_batch_carries_needs_the_group_and_a_union_refuses_what_it_canno
     let mut regions = Regions::new(&server, None).await;
     for region in regions.members.clone() {
         regions.sql(region, "create table item (id int primary key); create table job (id int)").await;
+        regions.sql(region, "create materialized view total as select count(*) from job").await;
     }
     regions.share("item", "").await.unwrap();
     regions.heal().await;
@@ -222,6 +223,7 @@ async fn what_no_batch_carries_needs_the_group_and_a_union_refuses_what_it_canno
         "insert into item values (1); insert into job values (1)",
         "insert into item values (1); select lo_create(0)",
         "create publication p",
+        "refresh materialized view total",
     ] {
         assert!(regions.refusal_of(local).await.contains("could not survive"), "{local}");
     }

@@ -238,7 +238,7 @@ begin
             bound.rpo_ms, coalesce(cause, 'another region is still catching up. The bound then resumes by itself')));
     elsif bound.blocks and cause is not null then
         return query values ('union_link_behind', format(
-            'commits wait for the bound of %s ms: %s, or run `regent union set` with `--policy proceed`', bound.rpo_ms, cause));
+            'commits wait for the bound of %s ms: %s, or run `regent union set` with `--policy degrade`', bound.rpo_ms, cause));
     elsif (gate -> 'is_late')::boolean then
         return query values ('union_bound_too_short', format('another region confirms writes only after %s ms, so the bound of %s ms '
             'slows commits down. Raise it with `regent union set --rpo`, or write less', gate -> 'delay_ms', bound.rpo_ms));
