@@ -1,4 +1,4 @@
--- The common functions: 195cf50a8f8687b583eeab4fa5625b53
+-- The common functions: 6f0a1e44098695f9350acb96d6a42d0c
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
