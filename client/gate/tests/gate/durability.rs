@@ -69,7 +69,8 @@ impl Site {
 #[tokio::test]
 async fn a_commit_that_was_cross_region_at_any_write_waits_and_others_pass() {
     let site = Site::start().await;
-    let setup = "CREATE TABLE audit (v int);
+    // The check of a body would run under the function's setting, and so make this commit wait.
+    let setup = "SET check_function_bodies = off; CREATE TABLE audit (v int);
         CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$
             BEGIN PERFORM set_config('regent.durability', 'cross_region', true); RETURN NULL; END $$;
         CREATE TRIGGER keep BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON audit FOR EACH STATEMENT EXECUTE FUNCTION keep();
