@@ -88,7 +88,7 @@ static FullTransactionId made_trigger_in;
 /* The last one with any such statement. */
 static FullTransactionId defined_in;
 
-/* The last one with a statement whose writes no batch carries and no other hook sees. */
+/* The last one that has refreshed a materialized view.  No batch carries that, and no other hook sees it. */
 static FullTransactionId stayed_in;
 
 /* A dump restores its materialized views beside its event triggers. */
@@ -119,7 +119,7 @@ static void
 enter_utility(UTILITY_PARAMETERS)
 {
 	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
-	bool		stays = IsA(pstmt->utilityStmt, RefreshMatViewStmt) || IsA(pstmt->utilityStmt, GrantRoleStmt);
+	bool		stays = IsA(pstmt->utilityStmt, RefreshMatViewStmt);
 	bool		makes_trigger = IsA(pstmt->utilityStmt, CreateEventTrigStmt);
 	bool		is_definition;
 	bool		is_uncaptured;
