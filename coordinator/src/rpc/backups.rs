@@ -61,7 +61,7 @@ impl Service {
         &self,
         group: Group,
         progress: &Progress,
-        Settings { mode, policy, parameters }: Settings,
+        Settings { mode, policy, has_local_sync, parameters }: Settings,
         deadline: Instant,
     ) -> Result<(), Status> {
         let is_wanted = group.repairs.awaiting(progress).is_some_and(|active| {
@@ -71,10 +71,15 @@ impl Service {
             return Ok(());
         }
         let changes = parameters.into_iter().map(|(name, value)| (name, Some(value))).collect();
-        for command in [
+        let mut commands = vec![
             Command::SetParameters { group: group.name.clone(), since: group.parameters_since, changes },
             Command::SetMode { group: group.name.clone(), mode, policy },
-        ] {
+        ];
+        // Older nodes refuse the command.
+        if has_local_sync {
+            commands.push(Command::SetLocalSync { group: group.name.clone(), is_on: true });
+        }
+        for command in commands {
             match self.write(command, deadline).await {
                 // The data matters more, and the agent has told the operator what does not fit.
                 Err(refusal) if refusal.code() == Code::InvalidArgument => {

@@ -261,10 +261,11 @@ impl From<(GroupName, Progress)> for v1::ReportRepairRequest {
 }
 
 impl From<Settings> for v1::SavedSettings {
-    fn from(Settings { mode, policy, parameters }: Settings) -> Self {
+    fn from(Settings { mode, policy, has_local_sync, parameters }: Settings) -> Self {
         Self {
             mode: mode.to_string(),
             policy: policy.to_string(),
+            local_sync: has_local_sync,
             parameters: parameters.into_iter().collect(),
         }
     }
@@ -276,6 +277,7 @@ impl TryFrom<v1::SavedSettings> for Settings {
         Ok(Settings {
             mode: mode("settings.mode", &wire.mode)?,
             policy: policy("settings.policy", &wire.policy)?,
+            has_local_sync: wire.local_sync,
             parameters: wire.parameters.into_iter().collect(),
         })
     }

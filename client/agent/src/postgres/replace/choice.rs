@@ -66,7 +66,8 @@ impl Provenance {
                 "The mode was {}, for which this group has too few standbys: set it when it has them",
                 saved.mode
             ));
-            (saved.mode, saved.policy) = (present.mode, present.policy);
+            (saved.mode, saved.policy, saved.has_local_sync) =
+                (present.mode, present.policy, present.has_local_sync);
         }
         let count = saved.parameters.len();
         self.remarks.push(format!("The group is to get the mode {}; saved parameters: {count}", saved.mode));

@@ -48,6 +48,8 @@ pub struct Record {
 pub struct Settings {
     pub mode: Mode,
     pub policy: Policy,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_local_sync: bool,
     pub parameters: BTreeMap<String, String>,
 }
 
@@ -64,7 +66,8 @@ pub struct Author {
 
 impl Settings {
     pub fn of(group: &Group) -> Settings {
-        Settings { mode: group.terms.mode, policy: group.terms.policy, parameters: group.parameters.clone() }
+        let (terms, parameters) = (&group.terms, group.parameters.clone());
+        Settings { mode: terms.mode, policy: terms.policy, has_local_sync: terms.has_local_sync, parameters }
     }
 }
 
