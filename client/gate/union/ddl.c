@@ -348,7 +348,12 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 		(is_tracked() || (IsA(stmt, AlterTableStmt) && is_restoring_region())))
 	{
 		if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
+		{
 			pstmt = adapt_for_replay(pstmt, source);
+			/* SPI knows only the original statement, and expects a count even if the copy omits the rows. */
+			if (qc && IsA(stmt, CreateTableAsStmt) && !((CreateTableAsStmt *) stmt)->into->skipData)
+				SetQueryCompletion(qc, CMDTAG_SELECT, 0);
+		}
 		else if (reach_of(stmt) != REACH_LOCAL)
 			run = capture;
 		else if (OidIsValid(first_refreshed_view(stmt)))
