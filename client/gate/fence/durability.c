@@ -9,6 +9,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "libpq/libpq.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/logicalworker.h"
@@ -112,6 +113,9 @@ require_promise(void)
 			return;
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
+		/* Otherwise each client that gives up would leave a backend with its locks. */
+		if (has_client_left())
+			ClientConnectionLost = InterruptPending = true;
 		CHECK_FOR_INTERRUPTS();
 	}
 }

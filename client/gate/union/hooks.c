@@ -85,11 +85,8 @@ chosen(void)
 static FullTransactionId uncaptured_in;
 static FullTransactionId made_trigger_in;
 
-/* The last one with any such statement. */
+/* The last one with any such statement, or with the refresh of a materialized view. */
 static FullTransactionId defined_in;
-
-/* The last one that has refreshed a materialized view.  No batch carries that, and no other hook sees it. */
-static FullTransactionId stayed_in;
 
 /* A dump restores its materialized views beside its event triggers. */
 static bool
@@ -119,7 +116,7 @@ static void
 enter_utility(UTILITY_PARAMETERS)
 {
 	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
-	bool		stays = IsA(pstmt->utilityStmt, RefreshMatViewStmt);
+	bool		is_refresh = IsA(pstmt->utilityStmt, RefreshMatViewStmt);
 	bool		makes_trigger = IsA(pstmt->utilityStmt, CreateEventTrigStmt);
 	bool		is_definition;
 	bool		is_uncaptured;
@@ -135,10 +132,8 @@ enter_utility(UTILITY_PARAMETERS)
 	if (commit_prepared && hooks == &with_union && IsTransactionState() && is_union_schema(get_namespace_oid("regent", true)))
 		hold_commit_to_bound();
 	hooks->utility(UTILITY_ARGUMENTS);
-	if (is_definition)
+	if (is_definition || is_refresh)
 		defined_in = GetTopFullTransactionIdIfAny();
-	if (stays)
-		stayed_in = GetTopFullTransactionIdIfAny();
 	if (is_uncaptured)
 		uncaptured_in = GetTopFullTransactionIdIfAny();
 	if (makes_trigger)
@@ -229,7 +224,7 @@ has_local_definitions(void)
 {
 	FullTransactionId own = GetTopFullTransactionId();
 
-	return FullTransactionIdEquals(uncaptured_in, own) || FullTransactionIdEquals(stayed_in, own) ||
+	return FullTransactionIdEquals(uncaptured_in, own) ||
 		(FullTransactionIdEquals(defined_in, own) && !has_written_queue("outbox") && !(MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE));
 }
 

@@ -43,7 +43,7 @@ forget_writes(XactEvent event, void *argument)
 		written = NIL;
 }
 
-/* COPY and the statements of triggers pass here too. */
+/* COPY and the statements of triggers pass here too, and those with which the union adapts the catalog to a new table. */
 static bool
 note_statement(CHECK_PARAMETERS)
 {
@@ -53,7 +53,7 @@ note_statement(CHECK_PARAMETERS)
 	{
 		RangeTblEntry *entry = lfirst(cell);
 
-		if (entry->rtekind == RTE_RELATION && entry->rellockmode >= RowExclusiveLock)
+		if (entry->rtekind == RTE_RELATION && entry->rellockmode >= RowExclusiveLock && !IsCatalogRelationOid(entry->relid))
 			note_write(entry->relid);
 	}
 	return !prev_check || prev_check(CHECK_ARGUMENTS);

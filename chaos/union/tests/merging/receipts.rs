@@ -312,3 +312,19 @@ async fn a_region_that_is_alone_suspends_its_bound_unless_it_blocks() {
     regions.promote(1, standby, 2).await;
     assert!(regions.waits(&regions.begin_commit(&[WRITE]).await).await);
 }
+
+#[tokio::test]
+async fn a_replicated_schema_change_needs_only_a_receipt() {
+    let Some(server) = Server::start().await else { return };
+    let mut regions = linked(&server, None).await;
+    for change in [
+        "create table audit (id bigserial primary key)",
+        "create materialized view total as select count(*) from audit",
+        "refresh materialized view total",
+    ] {
+        let commit = regions.begin_commit(&[STRICT, change]).await;
+        assert!(regions.waits(&commit).await, "{change}");
+        regions.round_trip().await;
+        assert!(commit.succeeds().await, "{change}");
+    }
+}
