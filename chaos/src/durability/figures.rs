@@ -26,28 +26,32 @@ pub async fn measure(stage: &Stage, args: &Args, span: Duration) -> anyhow::Resu
             REGIONS[group]
         );
     }
-    let alone = Pace { ordinary: None, kept: 0.0, waits: true };
     let bounds: &[&str] = if args.union && args.set.is_none() { &["150ms", "100ms"] } else { &[] };
-    let mut ratios = vec![Vec::new(); 1 + bounds.len()];
-    for _ in 0..ROUNDS {
-        let throughput = async |pace| {
-            let commits = run(stage, args, pace, span).await?;
-            anyhow::Ok(commits.iter().filter(|one| !one.is_kept).count() as f64 / span.as_secs_f64())
-        };
-        let base = throughput(alone).await?;
-        println!("ordinary commits alone: {base:.0} a second");
-        ratios[0].push(throughput(Pace { ordinary: None, ..args.pace() }).await? / base);
-        for (bound, ratios) in bounds.iter().zip(&mut ratios[1..]) {
-            stage.insist(&format!("union set {UNION} --rpo {bound}")).await?;
-            ratios.push(throughput(alone).await? / base);
-            stage.insist(&format!("union set {UNION} --no-rpo")).await?;
+    let throughput = async |pace| {
+        let commits = run(stage, args, pace, span).await?;
+        anyhow::Ok(commits.iter().filter(|one| !one.is_kept).count() as f64 / span.as_secs_f64())
+    };
+    for (load, ordinary) in [("at the rate", args.pace().ordinary), ("at full speed", None)] {
+        let mixed = Pace { ordinary, ..args.pace() };
+        let alone = Pace { kept: 0.0, ..mixed };
+        let (mut bases, mut ratios) = (Vec::new(), vec![Vec::new(); 1 + bounds.len()]);
+        for _ in 0..ROUNDS {
+            let base = throughput(alone).await?;
+            bases.push(base);
+            ratios[0].push(throughput(mixed).await? / base);
+            for (bound, ratios) in bounds.iter().zip(&mut ratios[1..]) {
+                stage.insist(&format!("union set {UNION} --rpo {bound}")).await?;
+                ratios.push(throughput(alone).await? / base);
+                stage.insist(&format!("union set {UNION} --no-rpo")).await?;
+            }
         }
-    }
-    let names = ["beside cross_region commits".to_owned()]
-        .into_iter()
-        .chain(bounds.iter().map(|bound| format!("with --rpo {bound}")));
-    for (name, ratios) in names.zip(ratios) {
-        println!("their throughput {name}: {:.2}, of {ratios:.2?}", quantile(&ratios, 0.5));
+        println!("ordinary commits {load}: {:.0} a second", quantile(&bases, 0.5));
+        let bounded = bounds.iter().map(|bound| format!("with --rpo {bound}"));
+        for (name, ratios) in
+            ["beside cross_region commits".to_owned()].into_iter().chain(bounded).zip(ratios)
+        {
+            println!("  {name}: {:.2}, of {ratios:.2?}", quantile(&ratios, 0.5));
+        }
     }
     Ok(())
 }
