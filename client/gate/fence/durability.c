@@ -9,7 +9,6 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "libpq/libpq.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/logicalworker.h"
@@ -17,6 +16,8 @@
 #include "storage/latch.h"
 
 #include "gate.h"
+#include "../gate_port.h"
+#include "libpq/libpq.h"
 
 #define POLL_MS 5
 
