@@ -2,5 +2,5 @@
 SET log_statement = 'none';
 SET log_min_duration_statement = '-1';
 SET log_min_error_statement = 'panic';
-SET pgaudit.log_statement = 'off';
+SET "pgaudit.log_statement" = 'off';
 SET "pg_stat_statements.track_utility" = 'off';
