@@ -34,6 +34,7 @@ fn each_kind_of_problem_has_one_alert_and_each_alert_its_section() {
         ProblemKind::NoBackup,
         ProblemKind::OlderBackupDamaged,
         ProblemKind::ManualFailover,
+        ProblemKind::NoRemoteStandby,
     ];
     let mut expected: Vec<&str> =
         ProblemKind::ALL.iter().filter(|kind| !notes.contains(kind)).map(|kind| kind.word()).collect();

@@ -319,7 +319,7 @@ async fn a_replicated_schema_change_needs_only_a_receipt() {
     let mut regions = linked(&server, None).await;
     for change in [
         "create table audit (id bigserial primary key)",
-        "create materialized view total as select count(*) from audit",
+        "create materialized view total as select count(*) from audit with no data",
         "refresh materialized view total",
     ] {
         let commit = regions.begin_commit(&[STRICT, change]).await;
