@@ -234,12 +234,18 @@ hand_over(void)
 	restart_reports(has_changed);
 }
 
-/* Sees each message before it is sent.  Returns whether it acknowledges a handover. */
+/* Sees each message before it is sent.  Returns whether it acknowledges a handover, or starts a parked request. */
 bool
 handover_before_message(char type)
 {
 	bool		is_handover = type == '1' && is_in_handover();
 
+	/* Its handover follows. */
+	if (type == '1' && is_at_rest && is_parked())
+	{
+		await_lease();
+		return true;
+	}
 	if (is_handover)
 		hand_over();
 	if (type != 'S' && type != 'N' && type != 'E')

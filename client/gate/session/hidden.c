@@ -12,8 +12,6 @@
  */
 #include "postgres.h"
 
-#include <poll.h>
-
 #include "../gate_port.h"
 
 #include "access/xlog.h"
@@ -112,9 +110,7 @@ shown_here(const char *text)
 static void
 end_if_abandoned(void)
 {
-	struct pollfd client = {.fd = MyProcPort->sock,.events = POLLRDHUP};
-
-	if (poll(&client, 1, 0) <= 0)
+	if (!has_client_left())
 		return;
 	ClientConnectionLost = true;
 	InterruptPending = true;

@@ -42,6 +42,9 @@
 #define MOST_QUESTIONS 2000
 #define MOST_WAL_BYTES (UINT64CONST(256) * 1024 * 1024)
 
+/* Each parked request reads the WAL by itself. */
+#define MOST_PARKED_WAL_BYTES (UINT64CONST(8) * 1024 * 1024)
+
 typedef enum Outcome
 {
 	OUTCOME_IN_WAL,				/* the WAL decides */
@@ -251,11 +254,11 @@ earliest_answerable(List *questions, XLogRecPtr readable)
 
 /* Returns the traces.  A gap in the WAL spoils only the questions that begin before it. */
 static HTAB *
-search_wal(List *questions, List *history)
+search_wal(List *questions, List *history, uint64 most_bytes)
 {
 	Search		search = {make_table(sizeof(uint64), sizeof(Trace)), make_table(sizeof(TransactionId), sizeof(Marker))};
 	XLogRecPtr	end = flush_all_wal();
-	XLogRecPtr	from = earliest_answerable(questions, end - Min(end, MOST_WAL_BYTES));
+	XLogRecPtr	from = earliest_answerable(questions, end - Min(end, most_bytes));
 	ListCell   *cell;
 
 	foreach(cell, questions)
@@ -382,7 +385,7 @@ renew_findings(List *history)
 		question->outcome = terminate_session(question->session) ? OUTCOME_PENDING : outcome_by_history(question->since, history);
 		have_all_ended &= question->outcome != OUTCOME_PENDING;
 	}
-	findings.traces = search_wal(findings.questions, history);
+	findings.traces = search_wal(findings.questions, history, MOST_WAL_BYTES);
 	if (have_all_ended)
 		findings.ask = pstrdup(ask);
 	MemoryContextSwitchTo(caller);
@@ -419,6 +422,22 @@ answer_questions(void)
 		appendStringInfo(&words, "%s%s", words.len == 0 ? "" : " ", is_final ? word : tentative_word(lfirst(cell), word));
 	}
 	return words.data;
+}
+
+/* Step 2 alone, on a primary.  The item is about a session of another server, so step 1 holds. */
+bool
+lacks_commit(const char *item)
+{
+	List	   *questions = list_truncate(parse_questions(item), 1);
+	List	   *history = readTimeLineHistory(primary_timeline());
+	Question   *question = linitial(questions);
+	HTAB	   *traces;
+
+	question->outcome = outcome_by_history(question->since, history);
+	traces = search_wal(questions, history, MOST_PARKED_WAL_BYTES);
+	/* The empty record is no write of the request that follows. */
+	XactLastRecEnd = InvalidXLogRecPtr;
+	return strcmp(outcome_word(question, traces, history, InvalidXLogRecPtr, InvalidXLogRecPtr), "absent") == 0;
 }
 
 /* Runs before SHOW regent.outcomes.  PostgreSQL also calls the show hook to describe the result. */

@@ -86,10 +86,10 @@ show_position(void)
 	} while (epoch != lease_epoch());
 	is_standby = RecoveryInProgress();
 	at = current_position();
-	return psprintf("system=" UINT64_FORMAT " instance=%s role=%s gate=%s epoch=" UINT64_FORMAT " moving=%d at=" POSITION_FORMAT,
+	return psprintf("system=" UINT64_FORMAT " instance=%s role=%s gate=%s epoch=" UINT64_FORMAT " moving=%d clock=" UINT64_FORMAT " at=" POSITION_FORMAT,
 					GetSystemIdentifier(), instance_name(), is_standby ? "standby" : "primary",
 					restored ? "restored" : is_open ? "open" : "closed",
-					epoch, is_moving, POSITION_ARGS(at));
+					epoch, is_moving, boottime_ns() / NS_PER_MS, POSITION_ARGS(at));
 }
 
 static const char *

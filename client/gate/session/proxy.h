@@ -20,6 +20,7 @@
  *	defaults.c		the role and database defaults of the first login
  *	descriptions.c	the types of a prepared statement that has moved
  *	handover.c		a pooled connection passes to the next client
+ *	parked.c		a request waits for the lease of a failover candidate
  *	lastval.c		lastval() follows the client
  *	plans.c			caches pass on only under the same role and settings
  *	functions.c		which functions may leave state in a pooled backend
@@ -50,6 +51,7 @@ extern bool is_pooled;
 
 extern bool is_proxied(void);
 extern bool serves_proxy(void);
+extern bool has_client_left(void);
 
 /* ---------- progress.c ---------- */
 
@@ -217,6 +219,11 @@ extern void end_failed_handover(void);
 extern void free_database(Node *stmt);
 extern void define_handover(void);
 
+/* ---------- parked.c ---------- */
+
+extern bool is_parked(void);
+extern void await_lease(void);
+
 /* ---------- lastval.c ---------- */
 
 extern void take_lastval(const char *value, bool is_other_client);
@@ -276,6 +283,7 @@ extern void define_sessions(void);
 extern void mark_commit(void);
 extern void mark_two_phase(void);
 extern void find_outcomes(void);
+extern bool lacks_commit(const char *item);
 extern void define_outcomes(void);
 
 /* ---------- answers.c ---------- */

@@ -58,10 +58,20 @@ impl Cancel {
         self.target.is_requested.swap(false, Ordering::Relaxed)
     }
 
-    pub async fn requested(&self) {
-        while !self.take() {
+    pub fn is_requested(&self) -> bool {
+        self.target.is_requested.load(Ordering::Relaxed)
+    }
+
+    /// Leaves the request for [`Cancel::take`].
+    pub async fn until_requested(&self) {
+        while !self.is_requested() {
             self.target.requested.notified().await;
         }
+    }
+
+    pub async fn requested(&self) {
+        self.until_requested().await;
+        self.take();
     }
 }
 

@@ -7,6 +7,7 @@ use regent_proxy_core::topology::{Name, Topology};
 pub(crate) use regent_proxy_core::verdict::Verdict;
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Mutex;
 use tokio::sync::oneshot;
 
@@ -44,12 +45,15 @@ impl Item {
     }
 }
 
+impl fmt::Display for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{:016x}/{}", self.since, self.connection, self.answers)
+    }
+}
+
 /// The lineage comes last: it must be that of the primary that has answered, not of the standby that it was.
 pub(crate) fn question(items: &[Item], is_tentative: bool) -> String {
-    let items: Vec<_> = items
-        .iter()
-        .map(|item| format!("{}/{:016x}/{}", item.since, item.connection, item.answers))
-        .collect();
+    let items: Vec<_> = items.iter().map(Item::to_string).collect();
     format!(
         "SET regent_proxy.itemize = on; SET regent_proxy.receipts = on; SET regent_proxy.tentative = {is_tentative}; \
          SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage",
@@ -64,10 +68,10 @@ impl Doubts {
         receiver
     }
 
-    /// After a tentative verdict.
-    pub fn add_for_final(&self, item: Item) -> oneshot::Receiver<Verdict> {
+    /// After a tentative verdict, or in place of one.
+    pub fn add_for_final(&self, item: Item, spared: Option<Name>) -> oneshot::Receiver<Verdict> {
         let (verdict, receiver) = oneshot::channel();
-        self.0.locked().insert(item, Entry { spared: None, takes_tentative: false, verdict });
+        self.0.locked().insert(item, Entry { spared, takes_tentative: false, verdict });
         receiver
     }
 

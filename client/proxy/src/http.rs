@@ -128,6 +128,9 @@ impl ProxySite {
         let help = "Commits that were in flight when their server was lost.";
         let series = self.by_key(|group| &group.statistics.outcomes);
         scrape.counters("regent_proxy_commit_outcomes_total", help, ["group", "outcome"], series);
+        let help = "Requests that have waited at a failover candidate.";
+        let series = self.by_key(|group| &group.statistics.parked);
+        scrape.counters("regent_proxy_parked_requests_total", help, ["group", "reply"], series);
         let help = "Whether the local port of a union leads to the proxy's own region.";
         let series = self.unions.iter().map(|union| ([union.name.to_string()], f64::from(union.is_local())));
         scrape.gauges("regent_proxy_union_local", help, ["union"], series.collect::<Vec<_>>());

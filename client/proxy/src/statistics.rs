@@ -40,6 +40,8 @@ pub(crate) struct Statistics {
     pub errors: Mutex<BTreeMap<String, u64>>,
     /// Commits in doubt, by what was found out.
     pub outcomes: Mutex<BTreeMap<String, u64>>,
+    /// Parked requests, by the reply of the failover candidate.
+    pub parked: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Statistics {
@@ -47,7 +49,9 @@ impl Statistics {
     pub fn new() -> Statistics {
         let errors = ["08007", "40001", "57P01", "57P03", "RG001", "RG002"].map(|code| (code.to_owned(), 0));
         let outcomes = ["committed", "rolled_back", "unknown"].map(|outcome| (outcome.to_owned(), 0));
+        let parked = ["started", "refused", "lost"].map(|reply| (reply.to_owned(), 0));
         Statistics {
+            parked: Mutex::new(parked.into()),
             errors: Mutex::new(errors.into()),
             outcomes: Mutex::new(outcomes.into()),
             ..Statistics::default()

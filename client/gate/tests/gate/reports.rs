@@ -10,8 +10,9 @@ const NO_LEASE: &str = "25006 require_lease";
 async fn the_position_and_the_login_name_the_server() {
     let (server, lease, admin) = primary("cluster_name = 'a:000000ab'").await;
     let system = number(&admin, "SELECT system_identifier FROM pg_control_system()").await;
-    let expected = format!("system={system} instance=a role=primary gate=open epoch=2 moving=0 at=1:0/");
-    assert!(shown(&server, "regent.position").await.starts_with(&expected));
+    let expected = format!("system={system} instance=a role=primary gate=open epoch=2 moving=0 clock=");
+    let position = shown(&server, "regent.position").await;
+    assert!(position.starts_with(&expected) && position.contains(" at=1:0/"), "{position}");
     lease.moving_until(until(LONG));
     assert!(shown(&server, "regent.position").await.contains("gate=open epoch=2 moving=1"));
     lease.moving_until(boottime_ns());

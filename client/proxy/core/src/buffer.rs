@@ -3,7 +3,7 @@
 /// The capacity that an idle session keeps in each buffer.
 const IDLE_CAPACITY: usize = 2 << 10;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Buffer {
     bytes: Vec<u8>,
     start: usize,

@@ -39,7 +39,7 @@ pub(crate) enum Commits {
     InParts,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Exchange {
     /// The client's messages, while they can be sent again: they fit, and the client has no part of the answer.
     pub copy: Option<Vec<u8>>,

@@ -6,6 +6,7 @@
 //! - [`access`], [`hba`] and [`throttle`] say who may log in, and how soon after a failure.
 //! - [`pool`] says who gets the next pooled connection, and [`logins`] how many are opened before a failover.
 //!   [`passwords`] keeps a session with a replaced password from them.
+//! - [`parking`] lets a request wait at the failover candidate.
 //! - [`position`] compares WAL positions across timelines.
 //! - [`union`] chooses among the regions of a union, each of which has a topology.
 //!
@@ -23,6 +24,7 @@ pub mod hba;
 pub mod logins;
 mod mutant;
 pub mod notice;
+pub mod parking;
 pub mod passwords;
 pub mod pool;
 pub mod position;

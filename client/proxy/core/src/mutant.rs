@@ -12,6 +12,10 @@ pub(crate) enum Mutant {
     UnconfirmedRunsAgain,
     /// The answer of an early second run goes to the client before the absence of the first is final.
     LackingConfirmsItself,
+    /// A request goes on without its parked copy, which a lost candidate may have run.
+    LostCopyForgotten,
+    /// The old primary's verdict on a parked copy counts while the candidate may still start it.
+    CopyAskedAboutEarly,
     /// A refused procedure runs again although it has committed a part.
     PartialCommitRepeated,
     /// A lost transaction is failed only once, and its `COMMIT` then gets no error.

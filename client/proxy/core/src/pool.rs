@@ -12,7 +12,7 @@ pub const TURN: Duration = Duration::from_millis(100);
 const LONGEST_STEP: Duration = Duration::from_millis(16);
 const LONGEST_RAMP: Duration = Duration::from_millis(500);
 /// Within this round trip, connections return so soon that a few serve the whole line.
-const NEAR: Duration = Duration::from_millis(30);
+pub(crate) const NEAR: Duration = Duration::from_millis(30);
 
 /// When a pool of spares lends its second connection, its third and so on, given when the waiting transactions began,
 /// oldest first. A distant proxy is as fast as they came, so it keeps none waiting longer than the oldest. A near one
@@ -149,6 +149,12 @@ impl<C, W> Pool<C, W> {
         };
         *self.places.entry(key).or_default() += 1;
         Some(Grant::Open(replaced))
+    }
+
+    /// For a parked request. An eighth of the pool stays free for the candidate's readers.
+    pub fn take_spare(&mut self, key: Key) -> Option<Grant<C>> {
+        let has_room = self.open() - self.idle() < self.size * 7 / 8;
+        has_room.then(|| self.take(key, Need::Existing, None))?
     }
 
     pub fn wait(&mut self, waiter: Waiter<W>) {

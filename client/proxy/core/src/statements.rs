@@ -122,6 +122,7 @@ impl Statement {
 }
 
 /// A message that changes the prepared statements if it succeeds.
+#[derive(Clone)]
 pub(crate) enum Step {
     Parse(Vec<u8>, Statement),
     Close(Vec<u8>),
@@ -151,6 +152,7 @@ impl Step {
 }
 
 /// What a server connection has under a name.
+#[derive(Clone)]
 struct Slot {
     /// `None` if it may be anything.
     statement: Option<Statement>,
@@ -158,7 +160,7 @@ struct Slot {
 }
 
 /// The statements of one server connection.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Prepared {
     /// Only names that its session has too.
     slots: BTreeMap<Vec<u8>, Slot>,
@@ -171,7 +173,7 @@ pub(crate) struct Prepared {
 }
 
 /// The statements that the client believes it has. Only `DEALLOCATE ALL` and a change of region visit them all.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Statements {
     pub texts: Texts,
     entries: BTreeMap<Vec<u8>, Statement>,

@@ -65,6 +65,8 @@ pub struct Observation {
     pub is_moving: bool,
     /// `None` if the gate could not be asked.
     pub position: Option<Position>,
+    /// The server's own clock in milliseconds, if its gate can park requests.
+    pub clock: Option<u64>,
     /// When the question was sent. The answer is at least this new.
     pub asked: Time,
 }
@@ -96,8 +98,8 @@ impl Roster {
 
     /// Reads the value of `regent.position`.
     pub fn read(&self, name: &str, text: &str, asked: Time) -> Result<Observation, String> {
-        let [system, instance, role, gate, epoch, moving, position] =
-            ["system=", "instance=", "role=", "gate=", "epoch=", "moving=", "at="]
+        let [system, instance, role, gate, epoch, moving, clock, position] =
+            ["system=", "instance=", "role=", "gate=", "epoch=", "moving=", "clock=", "at="]
                 .map(|key| text.split(' ').find_map(|pair| pair.strip_prefix(key)).unwrap_or_default());
         self.check_identity(name, system, instance, gate == "restored")?;
         let role = match role {
@@ -108,7 +110,7 @@ impl Roster {
         let (Ok(epoch), position @ Some(_)) = (epoch.parse(), Position::parse(position)) else {
             return Err(format!("its gate reports an invalid position: {text:?}"));
         };
-        Ok(Observation { role, epoch, is_moving: moving == "1", position, asked })
+        Ok(Observation { role, epoch, is_moving: moving == "1", position, clock: clock.parse().ok(), asked })
     }
 
     /// Stands in for the answer of a running server whose gate cannot be asked. `role` counts unless the nodes name
@@ -118,7 +120,7 @@ impl Roster {
             Some((primary, epoch)) if **primary == *name && role != Role::Standby => (Role::Primary, *epoch),
             _ => (role, 0),
         };
-        Observation { role, epoch, is_moving: false, position: None, asked }
+        Observation { role, epoch, is_moving: false, position: None, clock: None, asked }
     }
 }
 
@@ -131,8 +133,8 @@ pub struct Server {
     pub reachable_since: Time,
     /// Connections that were opened before this time must not be used.
     retired: Option<Time>,
-    heard: Option<Time>,
-    moving_since: Option<Time>,
+    pub(crate) heard: Option<Time>,
+    pub(crate) moving_since: Option<Time>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

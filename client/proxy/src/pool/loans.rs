@@ -10,7 +10,9 @@ use crate::wire::Failure;
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::Side;
 use regent_proxy_core::notice::Notice;
-use regent_proxy_core::pool::{Client, Key, Need};
+use regent_proxy_core::passwords::Credential;
+use regent_proxy_core::pool::{Client, Grant, Key, Need};
+use regent_proxy_core::session::Remains;
 use regent_runtime::lock::Lock;
 use std::io;
 use std::sync::Arc;
@@ -249,6 +251,26 @@ async fn overtake(
 }
 
 impl Class {
+    /// An idle connection to a failover candidate, for a parked request.
+    pub fn take_spare(&self, group: &Group, candidate: &Instance, credential: Credential) -> Option<(Link, Remains)> {
+        let pool = candidate.pools.of(&self.owner, self.size());
+        let key = self.key(Side::Primary);
+        let Grant::Use(parked) = pool.state.locked().queue.take_spare(key)? else { return None };
+        let (mut link, remains) = *parked;
+        let mut place = pool.place(key, now());
+        place.slot = link.slot.take();
+        place.remains = None;
+        if !is_usable(group, &mut link) {
+            return None;
+        }
+        link.place = Some(place);
+        if link.password != credential.password && !pool.covers(key, credential) {
+            link.release(remains);
+            return None;
+        }
+        Some((link, remains))
+    }
+
     pub(super) async fn open(
         &self,
         group: &Group,

@@ -1,6 +1,7 @@
 //! The loop of a session: it moves bytes between the sockets and the core's [`Session`], and routes transactions.
 
 mod ending;
+mod parking;
 mod recovery;
 
 use crate::cancel::Cancel;
@@ -14,6 +15,8 @@ use crate::sessions::Listing;
 use crate::statistics::{Destination, Presence, count};
 use crate::wire::{Failure, Wire};
 use futures::StreamExt;
+use futures::future::BoxFuture;
+use parking::{Spare, find_spare};
 use regent_proxy_core::frame::LONGEST_KEPT;
 use regent_proxy_core::notice::{Notice, Severity};
 use regent_proxy_core::pool::TURN;
@@ -47,6 +50,7 @@ struct Attempt {
     has_lost_server: bool,
     /// The timeline whose primary has said that an earlier run did not commit.
     absent_on: Option<u32>,
+    was_parked: bool,
 }
 
 /// What the loop cannot do without waiting.
@@ -56,6 +60,8 @@ enum Task {
     /// The primary ends the connection that a session keeps while it reads elsewhere.
     Inspect,
     Confirm,
+    /// For the request in flight.
+    Park(Box<Spare>),
     End,
 }
 
@@ -76,6 +82,8 @@ pub(crate) struct Relay {
     early_question: Option<(Item, oneshot::Receiver<Verdict>)>,
     /// The final verdict on a commit that the session already treats as absent. The client gets nothing until then.
     unconfirmed: Option<oneshot::Receiver<Verdict>>,
+    /// Runs while a request is in flight at a suspect primary.
+    search: Option<BoxFuture<'static, Option<Box<Spare>>>>,
     /// Names the session in the log. Only the rare paths enter it, because that takes locks.
     span: Span,
 }
@@ -107,6 +115,7 @@ impl Relay {
             may_repeat: false,
             early_question: None,
             unconfirmed: None,
+            search: None,
             span: Span::current(),
         }
     }
@@ -120,6 +129,7 @@ impl Relay {
                 Task::Recover(error) => Box::pin(self.recover(error).instrument(span.clone())).await?,
                 Task::Inspect => Box::pin(self.inspect_primary()).await?,
                 Task::Confirm => Box::pin(self.confirm_absence()).await?,
+                Task::Park(spare) => drop(Box::pin(self.park(spare)).await?),
                 Task::End => return Ok(()),
             }
         }
@@ -163,16 +173,25 @@ impl Relay {
             }
             if !self.session.has_work_in_flight() {
                 self.router.ticket = None;
+                self.search = None;
             }
             if self.has_paused(cx) {
                 self.session.close_exchange();
                 continue;
             }
             self.listing.update(self.session.activity(), &self.session);
-            if let Some(task) = ready!(self.read(cx))? {
+            let Poll::Ready(task) = self.read(cx) else { return self.poll_search(cx).map(Ok) };
+            if let Some(task) = task? {
                 return Poll::Ready(Ok(task));
             }
         }
+    }
+
+    fn poll_search(&mut self, cx: &mut Context<'_>) -> Poll<Task> {
+        let Some(search) = &mut self.search else { return Poll::Pending };
+        let spare = ready!(search.as_mut().poll(cx));
+        self.search = None;
+        spare.map_or(Poll::Pending, |spare| Poll::Ready(Task::Park(spare)))
     }
 
     /// Whether the session has kept a pooled connection for long enough. Most clients execute what they have prepared.
@@ -356,18 +375,23 @@ impl Relay {
         }
     }
 
-    fn admit(&mut self, tier: Tier, destination: Destination) {
+    fn count_transaction(&self, tier: Tier, destination: Destination) {
         self.group.statistics.transactions[tier as usize][destination as usize].fetch_add(1, Relaxed);
+    }
+
+    fn admit(&mut self, tier: Tier, destination: Destination) {
+        self.count_transaction(tier, destination);
         self.session.admit();
     }
 
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
         let began = now();
         self.begin_attempt();
+        self.search = None;
         self.listing.update(Activity::Waiting, &self.session);
         self.router.client = Some(self.session.client());
         let mut deadline = began + self.router.hold();
-        if self.attempt.refusal.is_some() {
+        if self.attempt.refusal.is_some() || self.attempt.was_parked {
             deadline = *self.attempt.deadline.get_or_insert(deadline);
         }
         let mut avoided = Vec::new();
@@ -399,11 +423,20 @@ impl Relay {
             avoided,
             handover,
         };
+        let request = self.parkable().filter(|_| demand.tier == Tier::Strong);
         let found = tokio::select! {
             biased;
             () = self.cancel.requested() => Err(Notice::cancelled()),
             found = self.router.find(want), if now() < deadline => found,
-            () = sleep(deadline.saturating_sub(began)) => Err(self.router.timed_out(demand.tier)),
+            spare = find_spare(&self.group, request, deadline) => match spare {
+                Some(spare) => {
+                    self.router.return_unused();
+                    self.attempt.deadline = Some(deadline);
+                    self.attempt.is_returned |= !Box::pin(self.park(spare)).await?;
+                    return Ok(());
+                }
+                None => Err(self.router.timed_out(demand.tier)),
+            },
             error = until_gone(&mut self.client) => return Err(error.into()),
         };
         self.follow_router(found.is_ok())?;

@@ -1,6 +1,6 @@
 //! A session has lost its server connection: finds out why, and what became of the work in flight.
 
-use super::{Relay, until_gone};
+use super::{Relay, find_spare, until_gone};
 use crate::control::Instance;
 use crate::doubts::{Item, Verdict};
 use crate::group::Group;
@@ -10,6 +10,7 @@ use crate::statistics::count;
 use crate::wire::Failure;
 use regent_proxy_core::Side;
 use regent_proxy_core::notice::Notice;
+use regent_proxy_core::parking::WINDOW;
 use regent_proxy_core::session::{Activity, Outcome};
 use regent_proxy_core::topology::Role;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,6 +29,13 @@ impl Relay {
         let settings = &self.session.reports().settings;
         self.router.anticipate((is_exposed && self.session.pins().is_none()).then_some(settings));
         let has_primary = self.group.topology().ready().is_some();
+        if has_primary || !self.session.has_work_in_flight() {
+            self.search = None;
+        } else if let (None, Some(request)) = (&self.search, self.parkable()) {
+            let group = self.group.clone();
+            let deadline = now() + WINDOW;
+            self.search = Some(Box::pin(async move { find_spare(&group, Some(request), deadline).await }));
+        }
         if has_primary || self.group.shares(self.router.account.startup.database()) {
             self.early_question = None;
         } else if let (Ok(Some(doubt)), Some(link)) =
@@ -43,6 +51,7 @@ impl Relay {
 
     /// `error` is what the server said last.
     pub(super) async fn recover(&mut self, error: Option<Box<Notice>>) -> Result<(), Failure> {
+        self.search = None;
         self.confirm_absence().await?;
         let Some(side) = self.session.side() else { return Ok(()) };
         let Some(mut link) = self.router.links[side as usize].take() else { return Ok(()) };
@@ -109,7 +118,7 @@ impl Relay {
             None => self.await_verdict(self.group.doubts.add(item, None)).await?,
         };
         if verdict.as_ref().is_some_and(|verdict| verdict.is_tentative) {
-            let question = self.group.doubts.add_for_final(item);
+            let question = self.group.doubts.add_for_final(item, None);
             // All output may have to be dropped, so none of it may be older.
             if self.session.output().is_empty() {
                 self.unconfirmed = Some(question);
@@ -140,7 +149,7 @@ impl Relay {
         Ok(outcome)
     }
 
-    async fn await_verdict(
+    pub(super) async fn await_verdict(
         &mut self,
         question: oneshot::Receiver<Verdict>,
     ) -> Result<Option<Verdict>, Failure> {

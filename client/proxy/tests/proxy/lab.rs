@@ -8,6 +8,7 @@ use regent_proxy::{Config, EXAMPLES, Proxy, setup_sql};
 use regent_proxy_core::topology::{Member, Roster};
 use serde_json::Value;
 use std::net::SocketAddr;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixStream};
 use tokio::sync::watch;
@@ -31,23 +32,33 @@ pub struct Network {
     pub address: SocketAddr,
     /// While it is set, the server's bytes are held up.
     pub is_frozen: watch::Sender<bool>,
+    /// The same in both directions.
+    pub is_cut: watch::Sender<bool>,
+    /// Of the server's bytes.
+    pub delay: watch::Sender<Duration>,
 }
 
 impl Network {
     pub async fn to(server: &Server) -> Network {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let network =
-            Network { address: listener.local_addr().unwrap(), is_frozen: watch::Sender::new(false) };
+        let network = Network {
+            address: listener.local_addr().unwrap(),
+            is_frozen: watch::Sender::new(false),
+            is_cut: watch::Sender::new(false),
+            delay: watch::Sender::new(Duration::ZERO),
+        };
         let socket = server.dir.path().join(".s.PGSQL.5432");
         let is_frozen = network.is_frozen.subscribe();
+        let is_cut = network.is_cut.subscribe();
+        let delay = network.delay.subscribe();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(server) = UnixStream::connect(&socket).await else { continue };
                 client.set_nodelay(true).unwrap();
                 let (from_client, to_client) = client.into_split();
                 let (from_server, to_server) = server.into_split();
-                tokio::spawn(carry(from_client, to_server, watch::channel(false).1));
-                tokio::spawn(carry(from_server, to_client, is_frozen.clone()));
+                tokio::spawn(carry(from_client, to_server, vec![is_cut.clone()], None));
+                tokio::spawn(carry(from_server, to_client, vec![is_frozen.clone(), is_cut.clone()], Some(delay.clone())));
             }
         });
         network
@@ -57,12 +68,18 @@ impl Network {
 async fn carry(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    mut is_frozen: watch::Receiver<bool>,
+    mut obstacles: Vec<watch::Receiver<bool>>,
+    delay: Option<watch::Receiver<Duration>>,
 ) {
     let mut bytes = vec![0; 16 << 10];
     loop {
         let count = from.read(&mut bytes).await.unwrap_or(0);
-        drop(is_frozen.wait_for(|is_frozen| !is_frozen).await);
+        if let Some(delay) = delay.as_ref().map(|delay| *delay.borrow()).filter(|delay| !delay.is_zero()) {
+            tokio::time::sleep(delay).await;
+        }
+        for obstacle in &mut obstacles {
+            drop(obstacle.wait_for(|is_there| !is_there).await);
+        }
         if count == 0 || to.write_all(&bytes[..count]).await.is_err() {
             return;
         }

@@ -12,6 +12,7 @@ mod lab;
 mod limits;
 mod login;
 mod one_session;
+mod parking;
 mod pools;
 mod private;
 mod program;

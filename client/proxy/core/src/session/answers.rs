@@ -37,7 +37,7 @@ pub enum Event {
 }
 
 /// The end of `to_client` that may not be written yet.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Held {
     pub bytes: usize,
     /// The length of the last message, if that is a `CommandComplete`.

@@ -16,6 +16,7 @@ use crate::statements::{Step, key};
 const LONG_PIPELINE: usize = 4 << 10;
 
 /// Requests that the client has sent before it could know of an error.
+#[derive(Clone)]
 pub(super) struct Followers {
     pub error: Notice,
     is_long: bool,

@@ -11,7 +11,7 @@ use crate::statements::Prepared;
 use std::sync::{Arc, Weak};
 
 /// What a pooled connection keeps between two sessions.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Remains {
     /// The `ReadyForQuery` messages that sessions have received on it.
     answers: u64,
@@ -67,7 +67,7 @@ pub(super) enum Stage {
     Closing,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Handover {
     pub stage: Stage,
     /// The gate keeps `currval()` while this stays the same. It changes with the connection, so no old value returns.

@@ -6,6 +6,7 @@
 
 mod answers;
 mod failures;
+mod fork;
 mod handover;
 mod loss;
 mod parameters;
@@ -100,7 +101,7 @@ pub enum Activity {
     IdleInFailedTransaction,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Connection {
     id: u64,
     /// The `ReadyForQuery` messages that this session has received on it.
@@ -108,6 +109,7 @@ struct Connection {
     reported: Reported,
 }
 
+#[derive(Clone)]
 pub struct Session {
     pub from_client: Buffer,
     pub to_server: Buffer,

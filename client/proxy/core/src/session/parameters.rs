@@ -8,10 +8,11 @@ use crate::position::Position;
 use crate::{Side, Tier};
 
 /// The bodies of `ParameterStatus` messages, sorted, and one for each name.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Reported(Vec<Vec<u8>>);
 
 /// The values that a rollback restores.
+#[derive(Clone)]
 pub(super) struct Parameters {
     /// As of the last time that no transaction was open.
     settled: Reported,

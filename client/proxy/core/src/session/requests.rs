@@ -56,7 +56,7 @@ pub(super) enum Mode {
     Skipping,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Input {
     pub mode: Mode,
     /// Bytes that remain of the client's current message.

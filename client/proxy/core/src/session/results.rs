@@ -12,7 +12,7 @@ use crate::sql::Kind;
 use crate::statements::Step;
 
 /// What the server has yet to send before `ReadyForQuery`, according to its gate.
-#[derive(Default)]
+#[derive(Clone, Default)]
 enum Rest {
     #[default]
     Unknown,
@@ -21,13 +21,14 @@ enum Rest {
 }
 
 /// Consecutive statements with the same command tag.
+#[derive(Clone)]
 struct Run {
     tag: String,
     length: u16,
 }
 
 /// What is known of an answer that the client may get only if the exchange has committed.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Evidence {
     /// The messages that were held back when the server was lost.
     held: Vec<u8>,

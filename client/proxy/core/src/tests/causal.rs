@@ -95,6 +95,7 @@ impl World {
             epoch: timeline.into(),
             is_moving: false,
             position: Some(end(wal)),
+            clock: None,
             asked: self.now,
         };
         let lineage = Lineage { ends: ends.collect(), timeline };

@@ -3,6 +3,7 @@
 mod causal;
 mod failures;
 mod logins;
+mod parking;
 mod pools;
 mod sessions;
 mod topology;
@@ -13,7 +14,9 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 29] = [
+    let tests: [(Mutant, fn()); 31] = [
+        (Mutant::LostCopyForgotten, parking::a_request_never_runs_beside_its_copy),
+        (Mutant::CopyAskedAboutEarly, parking::a_request_never_runs_beside_its_copy),
         (Mutant::OldParametersKept, pools::a_client_is_told_the_parameters_of_its_connection),
         (Mutant::TerminationIgnored, pools::an_old_password_counts_until_a_backend_is_ended),
         (Mutant::FailedBeginForgotten, failures::nothing_commits_behind_a_failed_begin_however_it_is_split),

@@ -2,6 +2,7 @@
 //!
 //! `REGENT_TEST_MINUTES` plays fresh seeds for that long, and `REGENT_TEST_SEED` repeats one.
 
+mod alarms;
 mod client;
 mod crowd;
 mod cuts;
@@ -10,6 +11,7 @@ mod script;
 mod tenants;
 
 use crate::lab::*;
+use alarms::Alarm;
 use client::{Answer, Client};
 use cuts::{Cut, Cutter};
 use rand::rngs::StdRng;
@@ -107,16 +109,18 @@ async fn play(seeds: impl Iterator<Item = u64>, is_pooled: bool) {
             has_lost_work: false,
             has_set: false,
             may_end: false,
+            copies: 0,
             log: Vec::new(),
         };
         let mut result = pair.play(seed, &mut lab, &cutter).await;
+        let copies = pair.copies;
         let log = pair.into_log();
         if result == Ok(()) {
             result =
                 same(&query(lab.port(STRONG), ROWS).await, &query(reference.networks[0].address, ROWS).await);
         }
         println!(
-            "seed {seed}: {} steps, {}",
+            "seed {seed}: {} steps, {copies} parked, {}",
             log.len(),
             if result.is_ok() { "equal rows" } else { "ended early" }
         );
@@ -190,6 +194,8 @@ struct Pair {
     has_set: bool,
     /// The last request with a statement text has one that ends a block. A later request may execute it.
     may_end: bool,
+    /// How many requests were parked.
+    copies: usize,
     log: Vec<String>,
 }
 
@@ -200,21 +206,35 @@ impl Pair {
 
     async fn play(&mut self, seed: u64, lab: &mut Lab, cutter: &Cutter) -> Result<(), End> {
         let mut script = Script::new(StdRng::seed_from_u64(seed));
+        let mut alarms = StdRng::seed_from_u64(!seed);
+        // The long runs have time for more.
+        let chance = if number("REGENT_TEST_MINUTES").or(number("REGENT_TEST_SEED")).is_some() { 0.05 } else { 0.01 };
         let mut was_cut = false;
         for index in 0..PIPELINES {
             if let Some(neighbor) = self.neighbor.as_mut().filter(|_| index % 3 > 0) {
                 same(&neighbor.ask(&tenants::disturbance(index)).await.status, &Some('I'))?;
             }
             let is_failover = seed % SEEDS == SEEDS - 1 && index == PIPELINES / 3;
+            // The reads of a causal session would be lost with the candidate.
+            let may_park = self.neighbor.is_some() && self.block == Block::None && seed.is_multiple_of(2);
+            let has_standby = seed % SEEDS != SEEDS - 1 || index < PIPELINES / 3;
+            let alarm = if is_failover { Some(Alarm::Failover) } else { Alarm::choose(&mut alarms, chance) };
+            let alarm = alarm.filter(|_| may_park && (has_standby || is_failover));
             if is_failover {
                 // Flushes the commits that PostgreSQL does not wait for.
                 lab.admin(0, "INSERT INTO t VALUES (0)").await;
                 lab.catch_up().await;
+            }
+            if let Some(alarm) = alarm {
+                alarm.raise(lab).await;
+            } else if is_failover {
                 lab.kill(0);
                 lab.promote().await;
             }
             if script.random.random_bool(0.08) || is_failover {
-                cutter.cut_now();
+                if alarm != Some(Alarm::Failover) {
+                    cutter.cut_now();
+                }
                 self.expose();
                 was_cut = true;
             }
@@ -226,6 +246,10 @@ impl Pair {
             let is_planned = script.random.random_bool(0.08);
             cutter.plan(is_planned.then_some(cut));
             self.proxied.send(&pipeline).await;
+            if let Some(alarm) = alarm {
+                self.log.push(format!("-- {alarm:?}"));
+                self.copies += usize::from(alarm.end(lab).await);
+            }
             let mut answers = Vec::new();
             let mut last_survivor = None;
             for request in &pipeline {
@@ -237,6 +261,7 @@ impl Pair {
                 }
                 answers.push(answer);
             }
+            lab.networks[1].is_cut.send_replace(false);
             let is_cut_in_flight = cutter.plan(None).is_none() && is_planned;
             let excuses = Excuses {
                 is_cut_in_flight,
