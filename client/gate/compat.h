@@ -72,7 +72,6 @@
 #define update_heap_row(table, former, row, failure, mode) \
 	heap_update(table, former, row, GetCurrentCommandId(true), InvalidSnapshot, true, failure, mode SINCE_16(, &(TU_UpdateIndexes) {TU_None}))
 #define report_changed_settings() do { SINCE_14(ReportChangedGUCOptions();) } while (0)
-#define has_client_left() (false SINCE_14(|| (MyProcPort && !pq_check_connection())))
 #define has_login_triggers() (false SINCE_17(|| MyDatabaseHasLoginEventTriggers))
 #define CACHES_SQL_FUNCTIONS (PG_VERSION_NUM >= 180000)
 #define CACHED(function) BEFORE_18((function)) SINCE_18((&(function)->cfunc))

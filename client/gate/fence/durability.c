@@ -16,8 +16,6 @@
 #include "storage/latch.h"
 
 #include "gate.h"
-#include "../gate_port.h"
-#include "libpq/libpq.h"
 
 #define POLL_MS 5
 

@@ -114,6 +114,9 @@ extern bool pass_bound(Bound *bound, uint64 rpo, uint64 now, uint64 present_end,
 
 /* ---------- wait.c ---------- */
 
+/* Also if it has closed only its own direction, and bytes are still unread. */
+extern bool has_client_left(void);
+
 /* For a commit that is durable here, but cannot be acknowledged.  The caller holds interrupts. */
 extern void end_without_answer(const char *what, const char *why);
 

@@ -4,6 +4,7 @@
  */
 #include "postgres.h"
 
+#include <poll.h>
 #include <sys/socket.h>
 
 #include "access/xact.h"
@@ -137,6 +138,14 @@ is_confirmed(XLogRecPtr end)
 }
 
 /* ---------- waiting, refusing, ending the session ---------- */
+
+bool
+has_client_left(void)
+{
+	struct pollfd connection = {.fd = MyProcPort ? MyProcPort->sock : -1,.events = POLLRDHUP};
+
+	return poll(&connection, 1, 0) > 0;
+}
 
 /* Why there is no lease, as the detail of a message. */
 static int

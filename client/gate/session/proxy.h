@@ -51,7 +51,6 @@ extern bool is_pooled;
 
 extern bool is_proxied(void);
 extern bool serves_proxy(void);
-extern bool has_client_left(void);
 
 /* ---------- progress.c ---------- */
 

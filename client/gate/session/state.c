@@ -3,10 +3,6 @@
  */
 #include "postgres.h"
 
-#include <poll.h>
-
-#include "../gate_port.h"
-
 #include "storage/ipc.h"
 
 #include "proxy.h"
@@ -31,13 +27,4 @@ bool
 serves_proxy(void)
 {
 	return ready_count > 0 && !proc_exit_inprogress;
-}
-
-/* Also if it has closed only its own direction, and bytes are still unread. */
-bool
-has_client_left(void)
-{
-	struct pollfd connection = {.fd = MyProcPort->sock,.events = POLLRDHUP};
-
-	return poll(&connection, 1, 0) > 0;
 }

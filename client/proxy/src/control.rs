@@ -49,7 +49,7 @@ pub(crate) struct Instance {
     /// Why the control connection does not work.
     pub problem: Mutex<Option<String>>,
     pub reachability: Reachability,
-    /// About its `pg_hba.conf` and the setup SQL.
+    /// About its `pg_hba.conf`, the setup SQL and the size of its pools.
     pub warnings: Mutex<Vec<String>>,
     /// Asks for an observation now.
     pub wanted: Notify,

@@ -26,7 +26,8 @@ pub(crate) async fn follow(group: &Group, instance: &Instance) {
         if group.topology().ready().is_none() {
             continue;
         }
-        let Some(warnings) = ask(instance, &group.shared.settings().config).await else { continue };
+        let Some(mut warnings) = ask(instance, &group.shared.settings().config).await else { continue };
+        warnings.extend(crate::pool::small_pools(group, instance));
         let known = std::mem::replace(&mut *instance.warnings.locked(), warnings.clone());
         for warning in warnings.iter().filter(|warning| !known.contains(warning)) {
             tracing::warn!("instance {} at {}: {warning}", instance.name, instance.address);

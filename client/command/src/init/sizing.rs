@@ -2,12 +2,14 @@
 
 use super::access;
 use super::check::Check;
-use super::cluster::{Cluster, Host, Program};
+use super::cluster::{Cluster, Host, Layout, Program};
 use serde::Deserialize;
 
 const DEFAULT_CONNECTIONS: u64 = 100;
 /// For superusers, the agent, backups and monitoring.
 const RESERVED_CONNECTIONS: u64 = 10;
+/// For a proxy in another region than the primary. It serves 100 active sessions within two waves after a failover.
+const LEAST_DISTANT_POOL: u64 = 32;
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(try_from = "String")]
@@ -121,6 +123,19 @@ fn check_pools(check: &mut Check<'_>) {
             "full pools need {needed} connections (pool size {size} x proxies {proxies} x pairs of role and database \
              {pools}, and {others} reserved), but max_connections is {limit}, so transactions could fail under load: \
              lower it, or set max_connections = {needed}"
+        );
+        check.warn(key, what);
+    }
+    let is_distant = |proxy: &Host| cluster.running(Program::Agent).any(|host| host.region != proxy.region);
+    if size < LEAST_DISTANT_POOL
+        && cluster.layout != Layout::Union
+        && cluster.running(Program::Proxy).any(is_distant)
+    {
+        let what = format!(
+            "at 100 ms from the primary, {size} connections carry only {} statements a second, and prolong a failover \
+             for more than {} active sessions: set it to 64, unless your regions are close",
+            size * 10,
+            size * 3
         );
         check.warn(key, what);
     }

@@ -92,7 +92,7 @@ async fn proxy_names_come_and_go_without_a_new_key() {
 async fn each_key_reaches_its_programs_and_a_second_run_changes_nothing() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
-    let keys = "memory = '16GB'\npool_size = 20\nroles = [{ name = 'app' }]\nnode.http_listen = 7409\n\
+    let keys = "memory = '16GB'\npool_size = 32\nroles = [{ name = 'app' }]\nnode.http_listen = 7409\n\
                 access = [{ action = 'allow', roles = ['app'], networks = ['10.9.0.0/16'] }]";
     let backup =
         "backup = { s3_url = 'https://s3.example/b', s3_region = 'r', s3_key = 'k', s3_secret_file = 's3' }";
@@ -111,7 +111,7 @@ async fn each_key_reaches_its_programs_and_a_second_run_changes_nothing() {
     );
     assert_eq!(read(dir, "hosts/west/etc/backup.secret"), "secret\n");
     let proxy = config(dir, "east", "proxy");
-    assert_eq!(proxy["pool_size"].as_integer(), Some(20));
+    assert_eq!(proxy["pool_size"].as_integer(), Some(32));
     assert_eq!(proxy["access"][0]["networks"][0].as_str(), Some("10.9.0.0/16"));
     assert_eq!(
         config(dir, "east", "purge")["caches"][0]["token_file"].as_str(),
@@ -186,7 +186,7 @@ async fn what_does_less_than_it_seems_to_gets_a_warning() {
     let fourth = "node = 3 }, { name = 'b', region = 'east', address = '10.1.0.2', node = 4 }";
     let two_regions = with("layout = 'two-regions'").replace("{ region = \"eu\"", "#");
     let pools = with(
-        "pool_size = 20\nroles = [{ name = 'a' }, { name = 'b' }]\ndatabases = [{ name = 'a' }, { name = 'b' }]",
+        "pool_size = 40\nroles = [{ name = 'a' }, { name = 'b' }]\ndatabases = [{ name = 'a' }, { name = 'b' }]",
     );
     let wide = "{ action = 'allow', networks = ['10.0.0.0/8'] }";
     let narrow = "{ action = 'reject', roles = ['a'], networks = ['10.9.0.0/16'] }";
@@ -203,9 +203,10 @@ async fn what_does_less_than_it_seems_to_gets_a_warning() {
         (FILE.replace("10.0.0.0/8", "fd00::/8").replace(".0.1", ".example"), Some("only on IPv4")),
         (with("agent.shared_buffers = '4GB'"), Some("[agent.postgres.parameters]")),
         (with("proxy.pool_sise = 4"), Some("did you mean pool_size?")),
-        (pools.clone(), Some("max_connections = 172")),
-        (format!("{pools}max_connections = 172"), None),
-        (format!("{pools}access = [{{ action = 'allow', databases = ['a'] }}]"), None),
+        (pools.clone(), Some("max_connections = 332")),
+        (format!("{pools}max_connections = 332"), None),
+        (with("pool_size = 20"), Some("carry only 200 statements a second")),
+        (format!("{pools}max_connections = 172\naccess = [{{ action = 'allow', databases = ['a'] }}]"), None),
         (
             format!("{pools}access = [{{ action = 'allow', roles = ['a'] }}]"),
             Some("role b can connect to none"),

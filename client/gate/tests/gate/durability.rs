@@ -133,15 +133,13 @@ async fn no_policy_and_no_cancel_acknowledges_it() {
     site.cancel(early).await;
     assert_eq!(before_record.await.unwrap().unwrap_err().code(), Some(&SqlState::QUERY_CANCELED));
     site.ask(0, KEPT);
-    if number(&site.watcher, "SELECT current_setting('server_version_num')::int8").await >= 140_000 {
-        let mut leaver = Proxied::connect(&site.server, "strong").await;
-        leaver.send(&format!("SET application_name = leaver; {write}")).await;
-        let waits = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leaver' AND wait_event = 'Extension'";
-        until_number("it waits before its record", &site.watcher, waits, 1).await;
-        drop(leaver);
-        let is_there = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leaver'";
-        until_number("its backend ends", &site.watcher, is_there, 0).await;
-    }
+    let mut leaver = Proxied::connect(&site.server, "strong").await;
+    leaver.send(&format!("SET application_name = leaver; {write}")).await;
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leaver' AND wait_event = 'Extension'";
+    until_number("it waits before its record", &site.watcher, waits, 1).await;
+    drop(leaver);
+    let is_there = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leaver'";
+    until_number("its backend ends", &site.watcher, is_there, 0).await;
     let patience = format!(
         "SELECT count(*) FROM pg_stat_activity WHERE pid = {backend} AND now() > query_start + '1 s'"
     );

@@ -1,6 +1,7 @@
 //! How many logins a failover candidate gets before it is the primary. Each takes CPU time, which its promotion needs.
 
 use crate::Time;
+use crate::pool::NEAR;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -63,4 +64,10 @@ impl BusySessions {
 /// The spares of a class that needs `own` connections, if all classes of its pool need `total`.
 pub fn spares(own: usize, total: usize, pool_size: usize) -> usize {
     own.min((own * pool_size / total.max(1)).max(1))
+}
+
+/// The size that a pool at this distance needs, if it has less. An outage stops about two thirds of the sessions that
+/// are busy in a second, and they are to get through in two waves.
+pub fn lacking_size(busy: usize, round_trip: Duration, pool_size: usize) -> Option<usize> {
+    Some(busy.div_ceil(3)).filter(|needed| round_trip >= NEAR && *needed > pool_size)
 }

@@ -252,7 +252,12 @@ async fn overtake(
 
 impl Class {
     /// An idle connection to a failover candidate, for a parked request.
-    pub fn take_spare(&self, group: &Group, candidate: &Instance, credential: Credential) -> Option<(Link, Remains)> {
+    pub fn take_spare(
+        &self,
+        group: &Group,
+        candidate: &Instance,
+        credential: Credential,
+    ) -> Option<(Link, Remains)> {
         let pool = candidate.pools.of(&self.owner, self.size());
         let key = self.key(Side::Primary);
         let Grant::Use(parked) = pool.state.locked().queue.take_spare(key)? else { return None };

@@ -11,7 +11,7 @@ pub(crate) use classes::{Admitted, Class, Classes, replayed_application};
 pub(crate) use endings::Endings;
 pub(crate) use limit::{Limit, Slot};
 pub(crate) use line::{Line, Ticket};
-pub(crate) use spares::keep;
+pub(crate) use spares::{keep, small_pools};
 
 use crate::now;
 use crate::upstream::Link;

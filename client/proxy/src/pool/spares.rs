@@ -7,7 +7,7 @@ use crate::group::Group;
 use crate::now;
 use crate::standing::bytea;
 use regent_proxy_core::Side;
-use regent_proxy_core::logins::spares;
+use regent_proxy_core::logins::{lacking_size, spares};
 use regent_proxy_core::pool::Need;
 use regent_proxy_core::session::Remains;
 use regent_runtime::lock::Lock;
@@ -109,6 +109,28 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
             }
         }
     }
+}
+
+/// Warnings about the pools of a primary. The size is rounded up, so that the text seldom changes.
+pub(crate) fn small_pools(group: &Group, instance: &Instance) -> Vec<String> {
+    let round_trip = {
+        let topology = group.topology();
+        let server = topology.server(&instance.name).filter(|_| topology.ready() == Some(&instance.name));
+        server.map(|server| server.round_trip).unwrap_or_default()
+    };
+    let mut pools = BTreeMap::new();
+    for class in group.shared.classes.sweep().iter().filter(|class| demand(class, instance) > 0) {
+        pools.entry(class.owner.clone()).or_insert((class.size(), 0)).1 += class.busy.locked().count(now());
+    }
+    let warnings = pools.into_iter().filter_map(|(owner, (size, busy))| {
+        let needed = lacking_size(busy, round_trip, size)?.next_power_of_two();
+        let [role, database] = owner.each_ref().map(|name| String::from_utf8_lossy(name));
+        Some(format!(
+            "the pool of role {role:?} to database {database:?} is too small for its distance: after a failover, its \
+             sessions would queue for more than two round trips. Raise pool_size from {size} to {needed}"
+        ))
+    });
+    warnings.collect()
 }
 
 fn label([role, database]: &Owner) -> String {

@@ -44,7 +44,11 @@ pub(super) struct Spare {
 }
 
 /// `None` at the deadline.
-pub(super) async fn find_spare(group: &Group, request: Option<Request>, deadline: Time) -> Option<Box<Spare>> {
+pub(super) async fn find_spare(
+    group: &Group,
+    request: Option<Request>,
+    deadline: Time,
+) -> Option<Box<Spare>> {
     let due = request.as_ref().map_or(deadline, |request| deadline.min(request.began + AGE));
     sleep(due.saturating_sub(now())).await;
     timeout(deadline.saturating_sub(now()), Box::pin(request?.find(group, deadline))).await.ok()
@@ -80,11 +84,13 @@ impl Relay {
         let may_run_again =
             !self.session.has_work_in_flight() || self.may_repeat && !self.attempt.has_lost_server;
         let is_first = !self.attempt.was_parked && self.attempt.absent_on.is_none();
-        (may_run_again && is_first && self.unconfirmed.is_none() && self.session.can_fork()).then(|| Request {
-            class: class.clone(),
-            credential: self.router.account.credential(),
-            began: self.router.began,
-            last_commit: self.session.last_commit(),
+        (may_run_again && is_first && self.unconfirmed.is_none() && self.session.can_fork()).then(|| {
+            Request {
+                class: class.clone(),
+                credential: self.router.account.credential(),
+                began: self.router.began,
+                last_commit: self.session.last_commit(),
+            }
         })
     }
 
@@ -93,9 +99,13 @@ impl Relay {
         let Spare { mut link, remains, permit } = *spare;
         self.attempt.was_parked = true;
         let first = self.router.links[Side::Primary as usize].as_ref();
-        let question = self.session.doubt().ok().flatten().zip(first).map(|(doubt, first)| {
-            (Item::new(doubt, first), first.instance.name.clone())
-        });
+        let question = self
+            .session
+            .doubt()
+            .ok()
+            .flatten()
+            .zip(first)
+            .map(|(doubt, first)| (Item::new(doubt, first), first.instance.name.clone()));
         let is_allowed = !self.group.shares(self.router.account.startup.database())
             && !self.cancel.is_requested()
             && first.is_none_or(|first| first.instance.name != permit.server);
@@ -105,8 +115,8 @@ impl Relay {
             return Ok(false);
         };
         // The candidate's own verdict is tentative. The final one is to arrive with the news of its promotion.
-        self.early_question = question
-            .map(|(item, primary)| (item, self.group.doubts.add_for_final(item, Some(primary))));
+        self.early_question =
+            question.map(|(item, primary)| (item, self.group.doubts.add_for_final(item, Some(primary))));
         let question = self.early_question.as_ref().map(|(item, _)| item.to_string());
         let bytes = [&permit.message(question), &copy.to_server[..]].concat();
         copy.to_server.consume(copy.to_server.len());
@@ -162,7 +172,8 @@ impl Relay {
         }
         let candidate = link.instance.name.clone();
         loop {
-            let elsewhere = self.group.until(|topology| topology.ready().is_some_and(|name| *name != candidate));
+            let elsewhere =
+                self.group.until(|topology| topology.ready().is_some_and(|name| *name != candidate));
             tokio::select! {
                 biased;
                 message = link.wire.receive() => {

@@ -58,7 +58,12 @@ impl Network {
                 let (from_client, to_client) = client.into_split();
                 let (from_server, to_server) = server.into_split();
                 tokio::spawn(carry(from_client, to_server, vec![is_cut.clone()], None));
-                tokio::spawn(carry(from_server, to_client, vec![is_frozen.clone(), is_cut.clone()], Some(delay.clone())));
+                tokio::spawn(carry(
+                    from_server,
+                    to_client,
+                    vec![is_frozen.clone(), is_cut.clone()],
+                    Some(delay.clone()),
+                ));
             }
         });
         network

@@ -8,7 +8,8 @@ use regent_proxy_core::frame::query;
 use serde_json::Value;
 use std::time::Duration;
 
-pub const PARKED: &str = "FROM pg_stat_activity WHERE query LIKE '--regent.parked%' AND wait_event = 'Extension'";
+pub const PARKED: &str =
+    "FROM pg_stat_activity WHERE query LIKE '--regent.parked%' AND wait_event = 'Extension'";
 const SPARES: &str = "SELECT array_agg(pid ORDER BY pid) FROM pg_stat_activity WHERE usename = 'raw'";
 
 /// Each session has a spare on the distant candidate `b`. A row below 100 waits for the advisory lock of its number.
@@ -149,4 +150,17 @@ async fn spares_outlast_a_failover_that_is_too_slow_for_their_copies() {
     lab.promote().await;
     assert_eq!([clients[0].answer().await, clients[1].answer().await], ["INSERT ZI", "1 2 INSERT ZI"]);
     assert_eq!((lab.rows(1).await, lab.admin(1, SPARES).await), ("1 2".to_owned(), spares));
+}
+
+#[tokio::test]
+async fn a_pool_that_is_too_small_for_its_distance_gets_a_warning() {
+    let lab = pooled(&[], 1).await;
+    let mut clients = futures::future::join_all([(); 4].map(|()| lab.raw(STRONG))).await;
+    lab.networks[0].delay.send_replace(Duration::from_millis(40));
+    eventually("the status warns", async || {
+        futures::future::join_all(clients.iter_mut().map(|client| client.sql("SELECT 1"))).await;
+        let warnings = lab.proxy.status()["groups"][0]["instances"][0]["warnings"].to_string();
+        warnings.contains("Raise pool_size from 1 to 2")
+    })
+    .await;
 }

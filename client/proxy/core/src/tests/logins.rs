@@ -1,5 +1,5 @@
 use crate::Time;
-use crate::logins::{BusySessions, EarlyLogins, next_moves, spares};
+use crate::logins::{BusySessions, EarlyLogins, lacking_size, next_moves, spares};
 use std::collections::BTreeMap;
 
 #[test]
@@ -30,4 +30,11 @@ fn the_oldest_transaction_logs_in_next() {
     assert_eq!(next_moves(&mut queue, 1), ["old"]);
     queue.insert(0, Some("in doubt"));
     assert_eq!(next_moves(&mut queue, 1), ["in doubt"]);
+}
+
+#[test]
+fn only_a_distant_pool_needs_a_connection_for_three_busy_sessions() {
+    for (busy, round_trip, expected) in [(60, 140, None), (61, 140, Some(21)), (900, 1, None)] {
+        assert_eq!(lacking_size(busy, Time::from_millis(round_trip), 20), expected, "{busy}");
+    }
 }

@@ -122,7 +122,9 @@ fn a_copy_is_one_whole_exchange() {
 
 #[test]
 fn no_copy_follows_an_answer_or_a_pin() {
-    for (tag, body) in [(b'E', "C23505\0\0"), (b'N', "C01000\0\0"), (b'Z', "T"), (b'S', "regent.bound\0temp\0")] {
+    for (tag, body) in
+        [(b'E', "C23505\0\0"), (b'N', "C01000\0\0"), (b'Z', "T"), (b'S', "regent.bound\0temp\0")]
+    {
         let mut session = waiting(&query("any").repeat(2), true);
         session.from_server.push(&[message(b'1', &[]), message(tag, &[body.as_bytes()])].concat());
         session.receive(true).unwrap();

@@ -208,7 +208,8 @@ impl Pair {
         let mut script = Script::new(StdRng::seed_from_u64(seed));
         let mut alarms = StdRng::seed_from_u64(!seed);
         // The long runs have time for more.
-        let chance = if number("REGENT_TEST_MINUTES").or(number("REGENT_TEST_SEED")).is_some() { 0.05 } else { 0.01 };
+        let chance =
+            if number("REGENT_TEST_MINUTES").or(number("REGENT_TEST_SEED")).is_some() { 0.05 } else { 0.01 };
         let mut was_cut = false;
         for index in 0..PIPELINES {
             if let Some(neighbor) = self.neighbor.as_mut().filter(|_| index % 3 > 0) {
