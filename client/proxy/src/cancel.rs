@@ -53,6 +53,18 @@ impl Cancel {
         !self.target.is_sent.swap(false, Ordering::Relaxed)
     }
 
+    /// A parked request has started although it was withdrawn. Its connection must not return to a pool, and a cancel
+    /// request has not reached it.
+    pub fn follow_withdrawn_copy(&self) {
+        let backend = self.target.backend.locked();
+        self.target.is_sent.store(true, Ordering::Relaxed);
+        if let Some((instance, key)) = backend.clone().filter(|_| self.is_requested()) {
+            let shared = self.shared.clone();
+            let request = async move { at_server(&shared, &instance, key).await.is_ok() };
+            tokio::spawn(self.shared.end.clone().run_until_cancelled_owned(request));
+        }
+    }
+
     /// Whether a request has arrived since the last call.
     pub fn take(&self) -> bool {
         self.target.is_requested.swap(false, Ordering::Relaxed)

@@ -3,6 +3,7 @@
 use crate::group::Group;
 use crate::now;
 use regent_proxy_core::Tier;
+use regent_proxy_core::parking::Reply;
 use regent_proxy_core::topology::Name;
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ impl Statistics {
     pub fn new() -> Statistics {
         let errors = ["08007", "40001", "57P01", "57P03", "RG001", "RG002"].map(|code| (code.to_owned(), 0));
         let outcomes = ["committed", "rolled_back", "unknown"].map(|outcome| (outcome.to_owned(), 0));
-        let parked = ["started", "refused", "lost"].map(|reply| (reply.to_owned(), 0));
+        let parked = Reply::ALL.map(|reply| (reply.name().to_owned(), 0));
         Statistics {
             parked: Mutex::new(parked.into()),
             errors: Mutex::new(errors.into()),

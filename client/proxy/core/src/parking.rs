@@ -14,6 +14,8 @@ use std::time::Duration;
 pub const AGE: Duration = Duration::from_millis(350);
 /// All permissions end this long after the primary was last heard. A slower failover gains little.
 pub const WINDOW: Duration = Duration::from_millis(1500);
+/// The primary could not read the WAL back to the position of a candidate that is much further behind.
+const LONGEST_LAG: u64 = 64 << 20;
 /// For clocks that run at different rates.
 const DRIFT: Duration = Duration::from_millis(50);
 
@@ -37,6 +39,18 @@ pub enum Reply {
     Lost,
 }
 
+impl Reply {
+    pub const ALL: [Reply; 3] = [Reply::Started, Reply::Refused, Reply::Lost];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Reply::Started => "started",
+            Reply::Refused => "refused",
+            Reply::Lost => "lost",
+        }
+    }
+}
+
 /// Of the session that has sent the copy and the one that has not, exactly one goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survivor {
@@ -50,6 +64,7 @@ impl Topology {
     /// For a session with this last commit, whose request may wait until `latest`.
     pub fn permit(&self, last_commit: Option<Position>, latest: Time, now: Time) -> Option<Permit> {
         let primary = self.servers.get(self.primary()?)?;
+        let written = self.admission(self.primary()?).position?;
         let silent_since = primary.heard.filter(|heard| now > *heard + SUSPECT)?;
         let server = self.successors().next()?;
         let candidate = self.servers.get(server)?;
@@ -62,6 +77,7 @@ impl Topology {
         let is_useful = self.ready().is_none()
             && primary.moving_since.is_none()
             && has_outlived_primary
+            && written.lsn < position.lsn + LONGEST_LAG
             && candidate.round_trip >= NEAR
             && now + candidate.round_trip < end;
         let deadline = observation.clock? + end.saturating_sub(now).as_millis() as u64;

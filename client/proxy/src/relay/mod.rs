@@ -429,12 +429,7 @@ impl Relay {
             () = self.cancel.requested() => Err(Notice::cancelled()),
             found = self.router.find(want), if now() < deadline => found,
             spare = find_spare(&self.group, request, deadline) => match spare {
-                Some(spare) => {
-                    self.router.return_unused();
-                    self.attempt.deadline = Some(deadline);
-                    self.attempt.is_returned |= !Box::pin(self.park(spare)).await?;
-                    return Ok(());
-                }
+                Some(spare) => return Box::pin(self.park_unsent(spare, deadline)).await,
                 None => Err(self.router.timed_out(demand.tier)),
             },
             error = until_gone(&mut self.client) => return Err(error.into()),

@@ -10,7 +10,7 @@ use crate::pool::Class;
 use crate::statistics::{Counted, Destination, count};
 use crate::upstream::Link;
 use crate::wire::{self, Failure};
-use regent_proxy_core::frame::{message, two_strings};
+use regent_proxy_core::frame::{field, message, two_strings};
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::parking::{AGE, Permit, Reply, Survivor, WINDOW};
 use regent_proxy_core::passwords::Credential;
@@ -82,7 +82,7 @@ impl Relay {
     pub(super) fn parkable(&self) -> Option<Request> {
         let class = self.router.class.as_ref().filter(|_| self.router.seat.is_none())?;
         let may_run_again =
-            !self.session.has_work_in_flight() || self.may_repeat && !self.attempt.has_lost_server;
+            self.may_repeat && !(self.session.has_work_in_flight() && self.attempt.has_lost_server);
         let is_first = !self.attempt.was_parked && self.attempt.absent_on.is_none();
         (may_run_again && is_first && self.unconfirmed.is_none() && self.session.can_fork()).then(|| {
             Request {
@@ -94,47 +94,46 @@ impl Relay {
         })
     }
 
+    /// Parks a request that no server has. Unless the copy becomes the session, the request is routed again.
+    pub(super) async fn park_unsent(&mut self, spare: Box<Spare>, deadline: Time) -> Result<(), Failure> {
+        self.router.return_unused();
+        self.router.line_up(true, false);
+        if self.park(spare).await? {
+            let waited = now() - self.router.began;
+            self.group.shared.waits.observe(&[self.group.name.as_str(), Tier::Strong.name()], waited);
+            return Ok(());
+        }
+        // It has lost its place in the primary's queue, and a false alarm must not fail it.
+        let has_primary = self.group.topology().ready().is_some();
+        self.attempt.deadline = (!has_primary).then_some(deadline);
+        self.attempt.is_returned = true;
+        Ok(())
+    }
+
     /// Returns whether the copy has become the session.
     pub(super) async fn park(&mut self, spare: Box<Spare>) -> Result<bool, Failure> {
         let Spare { mut link, remains, permit } = *spare;
         self.attempt.was_parked = true;
-        let first = self.router.links[Side::Primary as usize].as_ref();
-        let question = self
-            .session
-            .doubt()
-            .ok()
-            .flatten()
-            .zip(first)
-            .map(|(doubt, first)| (Item::new(doubt, first), first.instance.name.clone()));
-        let is_allowed = !self.group.shares(self.router.account.startup.database())
-            && !self.cancel.is_requested()
-            && first.is_none_or(|first| first.instance.name != permit.server);
+        let checked = self.check_commit();
         let fork = self.session.fork(link.id, remains.clone(), permit.position);
-        let Some(mut copy) = fork.filter(|_| is_allowed) else {
+        let Some(mut copy) = fork.filter(|_| checked.is_ok() && self.may_park_at(&permit)) else {
             link.release(remains);
-            return Ok(false);
+            return Ok(checked.map(|()| false)?);
         };
+        let first = self.session.doubt()?.zip(self.router.links[Side::Primary as usize].as_ref());
+        let question = first.map(|(doubt, first)| (Item::new(doubt, first), first.instance.name.clone()));
         // The candidate's own verdict is tentative. The final one is to arrive with the news of its promotion.
-        self.early_question =
-            question.map(|(item, primary)| (item, self.group.doubts.add_for_final(item, Some(primary))));
-        let question = self.early_question.as_ref().map(|(item, _)| item.to_string());
-        let bytes = [&permit.message(question), &copy.to_server[..]].concat();
-        copy.to_server.consume(copy.to_server.len());
-        self.listing.update(Activity::Waiting, &self.session);
+        self.early_question = question
+            .clone()
+            .map(|(item, primary)| (item, self.group.doubts.add_for_final(item, Some(primary))));
+        let mut bytes = permit.message(question.as_ref().map(|(item, _)| item.to_string()));
+        bytes.extend_from_slice(&std::mem::take(&mut copy.to_server));
 
-        let patience = (permit.expiry + REPLY_TIME).saturating_sub(now());
         let mut is_withdrawn = false;
-        let group = self.group.clone();
-        let counted = Counted::new(&group.statistics.waiting);
+        let patience = (permit.expiry + REPLY_TIME).saturating_sub(now());
         let waiting = timeout(patience, self.await_reply(&mut link, &bytes, &mut is_withdrawn));
         let reply = waiting.await.unwrap_or(Ok(Reply::Lost))?;
-        drop(counted);
-        let word = match reply {
-            Reply::Started => "started",
-            Reply::Refused => "refused",
-            Reply::Lost => "lost",
-        };
-        count(&self.group.statistics.parked, word);
+        count(&self.group.statistics.parked, reply.name());
         let doubt = copy.doubt()?.map(|doubt| Item::new(doubt, &link));
         let mut survivor = permit.survivor(reply, doubt.is_some());
         if let (Survivor::AfterVerdict(earliest), Some(item)) = (survivor, doubt) {
@@ -145,12 +144,17 @@ impl Relay {
                 let reuse = reuse(link, remains, copy.lacks_sync());
                 tokio::spawn(self.group.shared.end.clone().run_until_cancelled_owned(reuse));
             }
+            if let (Some((item, primary)), Some((_, verdict))) = (question, &mut self.early_question)
+                && verdict.is_empty()
+            {
+                *verdict = self.group.doubts.add(item, Some(primary));
+            }
             return Ok(false);
         }
-        if is_withdrawn {
-            link.place = None;
-        }
         self.adopt(copy, link);
+        if is_withdrawn {
+            self.cancel.follow_withdrawn_copy();
+        }
         if reply == Reply::Lost {
             Box::pin(self.recover(None)).await?;
         } else {
@@ -160,36 +164,57 @@ impl Relay {
         Ok(true)
     }
 
-    /// The proxy withdraws a copy by closing its own direction of the connection.
+    /// The session may have changed since the search for a spare began.
+    fn may_park_at(&self, permit: &Permit) -> bool {
+        let first = self.router.links[Side::Primary as usize].as_ref();
+        !self.group.shares(self.router.account.startup.database())
+            && !self.cancel.is_requested()
+            && self.session.last_commit() <= Some(permit.position)
+            && first.is_none_or(|first| first.instance.name != permit.server)
+    }
+
+    /// The proxy withdraws a copy by closing its own direction of the connection. That is no sign of a terminated
+    /// backend, so it does not end a streak.
     async fn await_reply(
         &mut self,
         link: &mut Link,
         bytes: &[u8],
         is_withdrawn: &mut bool,
     ) -> Result<Reply, Failure> {
+        let group = self.group.clone();
+        let _waiting = Counted::new(&group.statistics.waiting);
+        self.listing.update(Activity::Waiting, &self.session);
+        let primary = group.topology().primary().cloned();
+        let candidate = link.instance.name.clone();
         if link.wire.send(bytes).await.is_err() {
             return Ok(Reply::Lost);
         }
-        let candidate = link.instance.name.clone();
         loop {
-            let elsewhere =
-                self.group.until(|topology| topology.ready().is_some_and(|name| *name != candidate));
+            let elsewhere = group.until(|topology| topology.ready().is_some_and(|name| *name != candidate));
             tokio::select! {
                 biased;
                 message = link.wire.receive() => {
                     match message {
                         Ok((b'1', _)) => return Ok(Reply::Started),
-                        Ok((b'E', _)) => return Ok(Reply::Refused),
-                        Ok((b'S', body)) => note_report(&self.group, link, &body),
+                        Ok((b'E', body)) => {
+                            link.streak.take_if(|_| *is_withdrawn && field(&body, b'V') == b"ERROR");
+                            return Ok(Reply::Refused);
+                        }
+                        Ok((b'S', body)) => note_report(&group, link, &body),
                         Ok(_) => {}
                         Err(_) => return Ok(Reply::Lost),
                     }
                     continue;
                 }
-                error = until_gone(&mut self.client) => return Err(error.into()),
+                error = until_gone(&mut self.client) => {
+                    link.streak = None;
+                    return Err(error.into());
+                }
                 () = elsewhere, if !*is_withdrawn => {}
                 () = self.cancel.until_requested(), if !*is_withdrawn => {}
             }
+            // The candidate may be slow to reply, and others need the connection that the ticket would reserve.
+            self.router.ticket.take_if(|_| group.topology().ready() == primary.as_ref());
             *is_withdrawn = true;
             let _ = link.wire.socket.shutdown().await;
         }

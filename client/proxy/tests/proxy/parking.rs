@@ -164,3 +164,17 @@ async fn a_pool_that_is_too_small_for_its_distance_gets_a_warning() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_cancel_reaches_a_copy_that_has_started_unheard() {
+    let (lab, [mut client]) = with_spares().await;
+    silence(&lab).await;
+    client.send(&query("SELECT pg_sleep(600)")).await;
+    until_parked(&lab, 1).await;
+    promote_unheard(&lab).await;
+    lab.until_waiting(1, "PgSleep", 1).await;
+    cancel(lab.port(STRONG), client.key).await;
+    lab.networks[1].is_frozen.send_replace(false);
+    assert_eq!(client.answer().await, "57014 ZI");
+    assert_eq!(client.sql(WHERE).await, "=b SELECT ZI");
+}

@@ -44,6 +44,7 @@ fn only_a_distant_candidate_that_has_outlived_a_silent_primary_gets_copies() {
         ("it has the last commit", outage(PRIMARY, CANDIDATE, 1340, 140), replayed, 9999, true),
         ("it lacks that", outage(PRIMARY, CANDIDATE, 1340, 140), Position::parse("1:0/21"), 9999, false),
         ("`hold` is nearly over", outage(PRIMARY, CANDIDATE, 1340, 140), None, 1400, false),
+        ("it is far behind", outage(&PRIMARY.replace(":0/", ":1/"), CANDIDATE, 1340, 140), None, 9999, false),
         ("it is near", outage(PRIMARY, CANDIDATE, 1340, 2), None, 9999, false),
         ("it is silent too", outage(PRIMARY, CANDIDATE, 1040, 140), None, 9999, false),
         ("its gate would not wait", outage(PRIMARY, &old_gate, 1340, 140), None, 9999, false),

@@ -2,14 +2,13 @@
 
 use crate::lab::Lab;
 use crate::parking::PARKED;
-use crate::server::eventually;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Not every session has a spare, and not every request can be parked.
-const PATIENCE: Duration = Duration::from_millis(900);
+const PATIENCE: Duration = Duration::from_millis(1200);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Alarm {
@@ -26,12 +25,9 @@ impl Alarm {
 
     /// Before the requests are sent. They still reach the primary, unless it is dead.
     pub async fn raise(self, lab: &mut Lab) {
-        let has_spare = eventually("a spare", async || {
-            let status = lab.proxy.status();
-            let pools = status["groups"][0]["instances"][1]["pools"].as_array().cloned().unwrap_or_default();
-            pools.iter().any(|pool| pool["database"] == "played" && pool["idle"] != 0)
-        });
-        let _ = timeout(PATIENCE, has_spare).await;
+        // One for each of the two clients.
+        let spares = "count(*) > 1 FROM pg_stat_activity WHERE datname = 'played' AND state = 'idle'";
+        let _ = timeout(PATIENCE, lab.until(1, spares)).await;
         lab.networks[1].delay.send_replace(Duration::from_millis(100));
         lab.networks[0].is_frozen.send_replace(true);
         if self == Alarm::Failover {
