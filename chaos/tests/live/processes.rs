@@ -20,7 +20,7 @@ fn the_status_has_each_version_and_the_proxies_with_their_certificates() {
             "proxy of somebody else".to_owned(),
             "proxy 7.1.0 12 2001-02-03 eu-west expired".to_owned(),
             format!("proxy 7.1.0 0 {soon:.10} eu-west soon"),
-            "proxy 7.1.0 0 2999-01-01 eu-west valid".to_owned(),
+            "proxy 7.1.0 +90 2999-01-01 eu-west valid".to_owned(),
             format!("proxy 7.1.0 0 - {} cut-off", "r".repeat(60)),
         ];
         let server = stage.cluster.postgres(HOME);
@@ -48,6 +48,9 @@ fn the_status_has_each_version_and_the_proxies_with_their_certificates() {
         let expiring: Value =
             problems.iter().filter(|problem| problem["kind"] == "certificate_expires").cloned().collect();
         ensure!(column(&expiring, "degree") == ["problem", "note"], "{expiring}");
+        let small: Value =
+            problems.iter().filter(|problem| problem["kind"] == "pool_too_small").cloned().collect();
+        ensure!(column(&small, "degree") == ["note"] && small.to_string().contains("proxy valid"), "{small}");
 
         for (session, connection) in sessions {
             drop(session);

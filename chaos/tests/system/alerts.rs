@@ -30,6 +30,7 @@ fn each_kind_of_problem_has_one_alert_and_each_alert_its_section() {
         ProblemKind::DataLossPossible,
         ProblemKind::OtherTuning,
         ProblemKind::UnloggedTables,
+        ProblemKind::PoolTooSmall,
         ProblemKind::TimelineGap,
         ProblemKind::NoBackup,
         ProblemKind::OlderBackupDamaged,

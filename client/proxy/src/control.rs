@@ -51,6 +51,7 @@ pub(crate) struct Instance {
     pub reachability: Reachability,
     /// About its `pg_hba.conf`, the setup SQL and the size of its pools.
     pub warnings: Mutex<Vec<String>>,
+    pub has_small_pool: AtomicBool,
     /// Asks for an observation now.
     pub wanted: Notify,
     /// Tells of each observation, and of the end of the control connection.
@@ -74,6 +75,7 @@ impl Instance {
             problem: Mutex::default(),
             reachability: Reachability::default(),
             warnings: Mutex::default(),
+            has_small_pool: AtomicBool::new(false),
             wanted: Notify::new(),
             observed: watch::Sender::new(()),
             reserve: Reserve::default(),
@@ -278,7 +280,8 @@ impl Control<'_> {
         }
         if self.announced.is_none_or(|announced| self.polled > announced + ANNOUNCE_INTERVAL) {
             self.announced = Some(self.polled);
-            let sql = format!("SET application_name = '{}'; SHOW ssl", self.group.application_name());
+            let sql =
+                format!("SET application_name = '{}'; SHOW ssl", self.group.application_name(self.instance));
             self.ask(&sql, Question::Announcement).await?;
         }
         Ok(())

@@ -180,13 +180,14 @@ impl Group {
     }
 
     /// The primary's agent reads this in `pg_stat_activity` for `regent status`. No part of it can have a quote.
-    pub fn application_name(&self) -> String {
+    pub fn application_name(&self, instance: &Instance) -> String {
         let settings = self.shared.settings();
         let expiry = self.shared.certificate_expiry().map(|time| humantime::format_rfc3339(time).to_string());
         let day = expiry.as_deref().and_then(|text| text.split('T').next()).unwrap_or("-");
         let sessions = self.statistics.sessions();
+        let sign = if instance.has_small_pool.load(Relaxed) { "+" } else { "" };
         format!(
-            "proxy {} {sessions} {day} {} {}",
+            "proxy {} {sign}{sessions} {day} {} {}",
             version::RELEASE,
             settings.config.region,
             settings.config.name

@@ -7,6 +7,7 @@ use crate::wire::Reply;
 use ipnet::IpNet;
 use regent_proxy_core::hba::{Flaw, Route, Rule};
 use regent_runtime::lock::Lock;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -27,7 +28,9 @@ pub(crate) async fn follow(group: &Group, instance: &Instance) {
             continue;
         }
         let Some(mut warnings) = ask(instance, &group.shared.settings().config).await else { continue };
-        warnings.extend(crate::pool::small_pools(group, instance));
+        let small_pools = crate::pool::small_pools(group, instance);
+        instance.has_small_pool.store(!small_pools.is_empty(), Relaxed);
+        warnings.extend(small_pools);
         let known = std::mem::replace(&mut *instance.warnings.locked(), warnings.clone());
         for warning in warnings.iter().filter(|warning| !known.contains(warning)) {
             tracing::warn!("instance {} at {}: {warning}", instance.name, instance.address);

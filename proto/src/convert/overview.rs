@@ -86,6 +86,7 @@ impl From<Proxy> for v1::Proxy {
             version: fitting(proxy.version),
             sessions: proxy.sessions,
             certificate_expires_unix_ms: proxy.certificate_expires_unix_ms,
+            has_small_pool: proxy.has_small_pool,
         }
     }
 }
@@ -101,6 +102,7 @@ impl TryFrom<v1::Proxy> for Proxy {
         );
         proxy.sessions = wire.sessions;
         proxy.certificate_expires_unix_ms = wire.certificate_expires_unix_ms;
+        proxy.has_small_pool = wire.has_small_pool;
         Ok(proxy)
     }
 }

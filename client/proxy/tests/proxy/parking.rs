@@ -163,6 +163,7 @@ async fn a_pool_that_is_too_small_for_its_distance_gets_a_warning() {
         warnings.contains("Raise pool_size from 1 to 2")
     })
     .await;
+    lab.until(0, "count(*) = 1 FROM pg_stat_activity WHERE application_name LIKE 'proxy % +4 %'").await;
 }
 
 #[tokio::test]

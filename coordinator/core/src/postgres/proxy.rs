@@ -15,11 +15,22 @@ pub struct Proxy {
     pub sessions: u32,
     /// The end of the day on which its certificate expires, in UTC. `None` if it has none.
     pub certificate_expires_unix_ms: Option<u64>,
+    /// Whether one of its pools is too small for its distance from the primary.
+    #[serde(default)]
+    pub has_small_pool: bool,
 }
 
 impl Proxy {
     /// A proxy without sessions and without a certificate.
     pub fn new(name: String, region: String, address: String, version: String) -> Proxy {
-        Proxy { name, region, address, version, sessions: 0, certificate_expires_unix_ms: None }
+        Proxy {
+            name,
+            region,
+            address,
+            version,
+            sessions: 0,
+            certificate_expires_unix_ms: None,
+            has_small_pool: false,
+        }
     }
 }

@@ -14,6 +14,7 @@ use crate::log::state::{Group, Pause};
 use crate::log::tags::unheeded;
 use crate::majority::quorum::is_majority;
 use crate::message::{KernelFence, Report, Role};
+use crate::postgres::proxy::Proxy;
 use crate::time::{in_words, on_wall_clock};
 
 /// A group, as one node sees it.
@@ -269,7 +270,16 @@ impl<'a> Look<'a> {
         }
         let proxies = self.view.proxies(self.group, self.sight.now);
         found.extend(proxies.iter().filter_map(|proxy| proxy_renewal(proxy, self.sight.now_unix_ms)));
+        found.extend(proxies.iter().filter(|proxy| proxy.has_small_pool).map(small_pool));
     }
+}
+
+fn small_pool(Proxy { name, address, .. }: &Proxy) -> Problem {
+    let text = format!(
+        "proxy {name} at {address} has a pool that is too small for its distance, so a failover would take longer: \
+         raise pool_size as its log says"
+    );
+    Problem { degree: Degree::Note, ..Problem::new(ProblemKind::PoolTooSmall, text) }
 }
 
 /// The time until then, in milliseconds. Negative if it has passed.

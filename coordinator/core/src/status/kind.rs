@@ -207,6 +207,8 @@ kinds! {
     UnionNumbersCollide = "union_numbers_collide",
     UnionBoundSuspended = "union_bound_suspended",
     UnionBoundTooShort = "union_bound_too_short",
+    /// A pool of a distant proxy would prolong a failover.
+    PoolTooSmall = "pool_too_small",
 }
 
 impl From<&str> for ProblemKind {
