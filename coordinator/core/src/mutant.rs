@@ -54,6 +54,7 @@ mutants! {
     LocalStandbyNotAwaited: "With --local-sync, commits do not wait for the standby in the primary's region.",
     LocalStandbyNotAsked: "With --local-sync, a distant heir does not fetch what the local standby has.",
     LocalStandbyLast: "With --local-sync, a distant standby stays ahead of the local one in the succession.",
+    LoneVoteMovesOn: "A witness passes the local standby over before any other witness has voted.",
     LostNeighborNamed: "A witness votes for a standby that has fallen silent together with its primary.",
     // Forced failovers and two regions.
     SealedGroupPromises: "A witness goes on promising and voting in a group that is sealed for a forced failover.",

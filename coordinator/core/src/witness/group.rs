@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Of the patience in a group without rest.
+const MOST_DOUBLINGS: u32 = 4;
+
 /// How often a witness sends its state to the other nodes, and how soon it sends a vote again that the log does not
 /// have yet.
 pub(super) const REPEAT: Duration = Duration::from_millis(100);
@@ -398,13 +401,34 @@ impl GroupWitness {
         }
         let terms = &self.durable.group.terms;
         let suspicion = if mutant::on(Mutant::Impatient) { terms.ttl } else { self.suspicion() };
-        suspicion * (1 << self.restless.saturating_sub(1).min(4))
+        suspicion * (1 << self.restless.saturating_sub(1).min(MOST_DOUBLINGS))
     }
 
     /// The last report of an instance, if it came within the suspicion time.
     pub fn hears(&self, instance: &InstanceName, now: Time) -> Option<&Report> {
         let suspicion = self.suspicion() + self.backlog();
         self.heard.get(instance).filter(|heard| now < heard.at + suspicion).map(|heard| &heard.report)
+    }
+
+    /// Whether its last vote names the primary's neighbor, and has neither been decided nor contradicted.
+    /// Rule "A lone vote for the local standby waits for the others" in `docs/internals/protocol/durability.md`.
+    pub fn awaits_other_votes(&self, now: Time) -> bool {
+        let group = &self.durable.group;
+        let (Some(link), Some(primary), Some(voted_at)) = (self.link(), &group.primary, self.voted_at) else {
+            return false;
+        };
+        group.terms.has_local_sync
+            && link.vote.is_some()
+            && link.named != *primary
+            && group.are_neighbors(&link.named, primary)
+            && self.hears(&link.named, now).is_some_and(|report| report.declined < link.epoch)
+            && self.decided.as_ref().is_none_or(|decided| decided.epoch() < link.epoch)
+            && self
+                .votes
+                .values()
+                .all(|vote| vote.floor < link.epoch || (vote.floor, &vote.named) == (link.epoch, &link.named))
+            && now < voted_at + self.suspicion() * (1 << MOST_DOUBLINGS)
+            && !mutant::on(Mutant::LoneVoteMovesOn)
     }
 
     /// Whether a standby has been heard so little longer than the silent owner that it may be lost with it.

@@ -117,7 +117,7 @@ impl GroupWitness {
         if (released.is_some() || silent) && self.join(silent, now, out) {
             return;
         }
-        let suspects = self.suspects(now);
+        let suspects = self.suspects(now) && !self.awaits_other_votes(now);
         let Some(reason) = released.or_else(|| suspects.then(|| self.cause_of_silence())) else { return };
         let Some(named) = self.candidate(suspects, now) else { return };
         if self.vote(self.floor().next(), &named, reason, now, out) && released.is_none() {
