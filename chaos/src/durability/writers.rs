@@ -101,7 +101,10 @@ impl Writers {
             one.acknowledged_ns
                 - latest.insert((one.group, one.session), one.acknowledged_ns).unwrap_or(since_ns)
         });
-        gaps.max().unwrap_or(0) as f64 / 1e6
+        let longest = gaps.max().unwrap_or(0);
+        // A session may still be waiting.
+        let unfinished = now_ns() - latest.into_values().min().unwrap_or(since_ns);
+        longest.max(unfinished) as f64 / 1e6
     }
 
     /// Each of these groups must get every kept commit. Returns their number.
