@@ -106,16 +106,8 @@ impl Trial {
     }
 
     pub fn good(&self) -> bool {
-        self.in_time() && self.is_correct()
-    }
-
-    /// Whether only the time failed, over links that were too late for times to count.
-    pub fn is_inconclusive(&self) -> bool {
-        !self.in_time() && !self.lateness.valid() && self.is_correct()
-    }
-
-    fn is_correct(&self) -> bool {
-        self.proxied.as_ref().is_none_or(|proxied| proxied.incidents.are_harmless())
+        self.in_time()
+            && self.proxied.as_ref().is_none_or(|proxied| proxied.incidents.are_harmless())
             && self.moved_as_it_should()
             && self.one_writable_primary.holds()
             && self.accounted_rows.holds()

@@ -21,9 +21,6 @@ use fault::Fault;
 use regent_core::log::replication::{Mode, Policy};
 pub use trial::Trials;
 
-/// An inconclusive single trial is repeated at most this many times.
-const REPEATS: usize = 2;
-
 pub struct Plan {
     pub round_trips: RoundTrips,
     pub mode: Mode,
@@ -73,16 +70,6 @@ async fn run_trials(plan: &Plan, trials: &mut Trials) -> anyhow::Result<bool> {
             let trial = trials.run(*fault).await?;
             report::trial(&trial);
             measured.push(trial);
-        }
-    }
-    // A series keeps its slow trials, or its figures would be too good.
-    for _ in 0..REPEATS {
-        if let [only] = &mut measured[..]
-            && only.is_inconclusive()
-        {
-            println!("\nThis machine was too busy to measure the write gap, so the trial is repeated.");
-            *only = trials.run(only.fault).await?;
-            report::trial(only);
         }
     }
     if measured.len() > 1 {

@@ -5,8 +5,9 @@
  *
  *	--regent.handover CLIENT LASTVAL APPLICATION SETTINGS
  *
- * and sends the client's request right behind it.  docs/internals/pooling.md says
- * why nothing of the former client remains.
+ * and sends the client's request right behind it.  Where nothing differs, it only closes
+ * the unnamed statement.  docs/internals/pooling.md says why nothing of the former client
+ * remains.
  */
 #include "postgres.h"
 
@@ -34,12 +35,21 @@
 
 #define HANDOVER "--regent.handover "
 
+/* In place of CLIENT: the one that has had the connection last. */
+#define SAME_CLIENT "="
+
 /* The proxy wants to pool this connection, and the session agrees. */
 static bool is_offered = false;
 static bool allows_pooling = true;
 
 /* No message was answered since a ReadyForQuery outside a transaction. */
 static bool is_at_rest = false;
+
+/* At its last rest, it would have been the same to its client to lose it and get it back. */
+static bool is_plain = false;
+
+/* As a handover has named it.  Empty before the first. */
+static char present_client[SESSION_DIGITS + 1];
 
 /* It has state that no handover can undo. */
 static bool is_spoiled = false;
@@ -104,12 +114,18 @@ come_to_rest(void)
 	static char reported[sizeof("private ") + NAMEDATALEN] = "off";
 	char		present[sizeof(reported)];
 	bool		is_held = has_cursors() || is_spoiled || !allows_pooling || has_privileged_settings() || holds_resource();
+	bool		is_free = !is_held && !has_pins();
 
 	Invariant(is_pooled && !IsTransactionOrTransactionBlock());
 	is_at_rest = true;
-	if (!is_held && !has_pins())
+	if (is_free)
 		note_resting(true);
-	if (is_held || unknown_state() == NULL)
+	/* A proxy of 1.1.0 always sends a handover. */
+	is_plain = is_free && longest_settings > 0 && present_client[0] != '\0' &&
+		unknown_state() == NULL && !has_sequence_state() && NLocBuffer == 0 && has_one_syntax();
+	if (is_plain)
+		strcpy(present, "off plain");
+	else if (is_held || unknown_state() == NULL)
 		strcpy(present, is_held ? "on" : "off");
 	else
 		snprintf(present, sizeof(present), "private %s", unknown_state());
@@ -189,18 +205,42 @@ take_application(char *assignment)
 static void
 retire(const char *reason)
 {
-	ereport(ERROR, (errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("terminating a pooled connection %s", reason)));
+	ereport(FATAL, (errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("terminating a pooled connection %s", reason)));
+}
+
+static void
+leave_rest(void)
+{
+	if (!note_resting(false))
+		retire("to free its database");
+}
+
+static void
+pass_plans_on(bool is_other)
+{
+	if (!hand_over_plans(is_other))
+		retire("because it has parsed functions under another standard_conforming_strings");
+}
+
+/* To any client with the same settings.  That may be the present one, whose pipeline has a Close of its own. */
+static void
+pass_on(void)
+{
+	leave_rest();
+	strcpy(present_client, "?");
+	take_lastval("", true);
+	pass_plans_on(true);
+	restart_reports(false);
 }
 
 static void
 hand_over(void)
 {
-	static char present_client[SESSION_DIGITS + 1];
 	char	   *settings = pstrdup(debug_query_string + strlen(HANDOVER));
 	char	   *client = strsep(&settings, " ");
 	char	   *last_value = strsep(&settings, " ");
 	char	   *application = strsep(&settings, " ");
-	bool		is_other = strcmp(client, present_client) != 0;
+	bool		is_other = strcmp(client, SAME_CLIENT) != 0 && strcmp(client, present_client) != 0;
 	bool		is_used = present_client[0] != '\0';
 	bool		has_changed;
 
@@ -209,13 +249,13 @@ hand_over(void)
 	Invariant(!InLocalUserIdChange() && !InSecurityRestrictedOperation() && !has_unsent_refusal());
 	if (settings == NULL)
 		ereport(ERROR, (errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("invalid handover of a pooled connection")));
-	if (!note_resting(false))
-		retire("to free its database");
+	leave_rest();
 	/* A proxy of 1.1.0 lends it to anyone, and could not send a long request again. */
 	if (is_other && unknown_state() != NULL && longest_settings > 0)
 		retire(psprintf("because \"%s\" may have left state of another client in it", unknown_state()));
 	has_inherited_buffers |= is_other && NLocBuffer != 0;
-	strlcpy(present_client, client, sizeof(present_client));
+	if (is_other)
+		strlcpy(present_client, client, sizeof(present_client));
 	take_lastval(last_value, is_other);
 	has_changed = take_application(application);
 	if (!are_present_settings(settings))
@@ -229,8 +269,7 @@ hand_over(void)
 	}
 	if (NLocBuffer != 0 && NLocBuffer != num_temp_buffers)
 		retire("because it has another size of temp_buffers than its client");
-	if (!hand_over_plans(is_other))
-		retire("because it has parsed functions under another standard_conforming_strings");
+	pass_plans_on(is_other);
 	restart_reports(has_changed);
 }
 
@@ -248,6 +287,8 @@ handover_before_message(char type)
 	}
 	if (is_handover)
 		hand_over();
+	if (type == '3' && is_at_rest && is_plain)
+		pass_on();
 	if (type != 'S' && type != 'N' && type != 'E')
 		is_at_rest = false;
 	return is_handover;

@@ -29,11 +29,15 @@ static char reported[MAXINT8LEN + 1];
 /* In this transaction.  An identity column calls no function, but its row takes an xid. */
 static bool has_called_sequence = false;
 
+/* Since the client has changed. */
+static bool may_have_currval = false;
+
 void
 take_lastval(const char *value, bool is_other_client)
 {
 	if (is_other_client)
 		ResetSequenceCaches();
+	may_have_currval &= !is_other_client;
 	strlcpy(carried, value, sizeof(carried));
 	strcpy(reported, carried);
 }
@@ -42,6 +46,12 @@ void
 forget_lastval(void)
 {
 	carried[0] = '\0';
+}
+
+bool
+has_sequence_state(void)
+{
+	return may_have_currval || carried[0] != '\0';
 }
 
 const char *
@@ -115,6 +125,7 @@ lastval_at_end(bool is_commit)
 	if (!is_pooled || !serves_proxy() || !(has_called_sequence || TransactionIdIsValid(GetTopTransactionIdIfAny())))
 		return;
 	has_called_sequence = false;
+	may_have_currval = true;
 	if (is_commit)
 		try_own_value();
 	else

@@ -222,6 +222,13 @@ plans_after_replay(void)
 	isolate_if_changed(before_set);
 }
 
+/* Whether another client with the present settings could use every parse tree. */
+bool
+has_one_syntax(void)
+{
+	return (syntaxes & ~(1 << standard_conforming_strings)) == 0;
+}
+
 /* After its settings.  Returns false if the connection has entries that cannot be discarded. */
 bool
 hand_over_plans(bool is_other_client)

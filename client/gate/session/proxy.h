@@ -227,6 +227,7 @@ extern void await_lease(void);
 
 extern void take_lastval(const char *value, bool is_other_client);
 extern void forget_lastval(void);
+extern bool has_sequence_state(void);
 extern const char *present_lastval(void);
 extern const char *changed_lastval(void);
 extern void lastval_before_function(Oid function);
@@ -239,6 +240,7 @@ extern void define_lastval(void);
 extern void isolate_caches(void);
 extern void plans_before_replay(void);
 extern void plans_after_replay(void);
+extern bool has_one_syntax(void);
 extern bool hand_over_plans(bool is_other_client);
 extern void plans_before_utility(NodeTag statement);
 extern void plans_after_utility(NodeTag statement);

@@ -58,6 +58,10 @@ pub(crate) enum Mutant {
     CountStartsAgain,
     /// A connection returns to its pool with a client's temporary tables.
     PinnedConnectionReturned,
+    /// The handover is left out although the former client had other settings.
+    OtherSettingsPassedOn,
+    /// The same although it has used a sequence.
+    SequenceStatePassedOn,
     /// A former client's statement stands in for any other of its name.
     ForeignStatementKept,
     /// A client keeps the reported parameters of its former connection.

@@ -101,6 +101,51 @@ async fn a_new_password_and_a_termination_lock_the_old_one_out() {
 }
 
 #[tokio::test]
+async fn equal_clients_need_no_handover_and_still_share_nothing() {
+    let lab = pooled(&[], 1).await;
+    lab.admin(0, "CREATE SEQUENCE s; CREATE TABLE counted (id int GENERATED ALWAYS AS IDENTITY)").await;
+    lab.admin(0, "GRANT ALL ON s, counted, counted_id_seq TO raw").await;
+    lab.admin(0, "ALTER ROLE raw SET log_min_duration_statement = 0").await;
+    let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await];
+    let backend = clients[1].sql("SELECT pg_backend_pid()").await;
+    let handovers = || lab.servers[0].log().matches("--regent.handover").count();
+    for (client, sql, expected, has_handover) in [
+        (0, "SELECT 1", "=1 SELECT ZI", false),
+        (1, "SELECT 1", "=1 SELECT ZI", false),
+        (0, "SELECT nextval('s')", "=1 SELECT ZI", false),
+        (0, "SELECT currval('s')", "=1 SELECT ZI", true),
+        // The last handover before the former two had named this client.
+        (1, "SELECT currval('s')", "55000 ZI", true),
+        (1, "SELECT setval('s', 5)", "=5 SELECT ZI", false),
+        (0, "SELECT currval('s')", "55000 ZI", true),
+        (1, "SELECT 1", "=1 SELECT ZI", true),
+        (1, "INSERT INTO counted DEFAULT VALUES; SELECT 1 / 0", "INSERT 22012 ZI", false),
+        (0, "SELECT currval('counted_id_seq'), 1", "55000 ZI", true),
+        (0, "DISCARD SEQUENCES", "DISCARD ZI", true),
+        (1, "SET work_mem = '7MB'", "SET ZI", false),
+        (1, "SHOW work_mem", "=7MB SHOW ZI", false),
+        (0, "SHOW work_mem", "=4MB SHOW ZI", true),
+    ] {
+        let before = handovers();
+        assert_eq!(clients[client].sql(sql).await, expected, "{sql}");
+        assert_eq!(handovers() > before, has_handover, "{sql}");
+    }
+
+    let [one, other] = &mut clients;
+    other.sql("RESET ALL").await;
+    assert_eq!(one.ask(&synced(&[parse("", "SELECT 'mine'")])).await, "1 ZI");
+    assert_eq!(other.ask(&synced(&[execute("")])).await, "26000 ZI");
+    // A client's own `Close` looks the same to the gate.
+    let close = synced(&[message(b'C', &[b"S\0"])]);
+    one.send(&[query("SELECT 1"), close.clone(), query("SELECT nextval('s')"), close].concat()).await;
+    for expected in ["=1 SELECT ZI", "3 ZI", "=6 SELECT ZI", "3 ZI"] {
+        assert_eq!(one.answer().await, expected);
+    }
+    assert_eq!(one.sql("SELECT currval('s')").await, "=6 SELECT ZI");
+    assert_eq!(other.sql("SELECT pg_backend_pid()").await, backend);
+}
+
+#[tokio::test]
 async fn each_client_learns_of_a_reloaded_parameter() {
     let lab = pooled(&[], 1).await;
     let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await];

@@ -10,6 +10,9 @@ use crate::pool::Client;
 use crate::statements::Prepared;
 use std::sync::{Arc, Weak};
 
+/// All that is left of a handover where nothing differs. It starts no transaction, and its answer proves as much.
+const CLOSE_UNNAMED: &[u8] = b"C\0\0\0\x06S\0";
+
 /// What a pooled connection keeps between two sessions.
 #[derive(Clone, Default)]
 pub struct Remains {
@@ -19,6 +22,20 @@ pub struct Remains {
     reported: Reported,
     /// With [`Hold::Private`].
     owner: Option<(Client, Weak<()>)>,
+    tenancy: Tenancy,
+}
+
+/// Who has had a connection last, and what the gate has said of it.
+#[derive(Clone, Default)]
+struct Tenancy {
+    /// `None` if the next two are not certain.
+    client: Option<Client>,
+    application: String,
+    settings: String,
+    /// It has nothing else of that client.
+    is_plain: bool,
+    /// So the gate may not know its client's number, and understands `=` in place of it.
+    has_been_plain: bool,
 }
 
 impl Remains {
@@ -45,7 +62,7 @@ pub(super) enum Hold {
 }
 
 impl Hold {
-    pub fn parse(value: &str) -> Hold {
+    fn parse(value: &str) -> Hold {
         match value.split(' ').next() {
             Some("off") => Hold::Free,
             Some("private") => Hold::Private,
@@ -79,6 +96,40 @@ pub(super) struct Handover {
     application: Option<String>,
     pub last_value: String,
     pub hold: Hold,
+    /// Of the current connection, before this loan.
+    former: Tenancy,
+}
+
+impl Handover {
+    /// Notes the gate's report `regent.held`.
+    pub fn take_hold(&mut self, value: &str) {
+        self.hold = Hold::parse(value);
+        self.former.is_plain = value == "off plain";
+        self.former.has_been_plain |= self.former.is_plain;
+    }
+
+    fn application(&self) -> &str {
+        self.application.as_deref().unwrap_or_default()
+    }
+
+    /// Whether a handover would change nothing that the gate cannot change by itself.
+    fn is_needless(&self, settings: &str) -> bool {
+        let former = &self.former;
+        former.client.is_some()
+            && (former.is_plain || mutant::on(Mutant::SequenceStatePassedOn))
+            && self.last_value.is_empty()
+            && former.application == self.application()
+            && (former.settings == settings || mutant::on(Mutant::OtherSettingsPassedOn))
+    }
+
+    /// At the end of a loan.
+    fn leave(&mut self, settings: &str) -> Tenancy {
+        let mut tenancy = std::mem::take(&mut self.former);
+        tenancy.client = (std::mem::take(&mut self.stage) == Stage::Done).then_some(self.client);
+        self.application().clone_into(&mut tenancy.application);
+        settings.clone_into(&mut tenancy.settings);
+        tenancy
+    }
 }
 
 impl Session {
@@ -120,30 +171,23 @@ impl Session {
             self.handover.client = self.handover.client.wrapping_add(1);
             self.handover.life = Arc::default();
         }
+        self.handover.former = remains.tenancy;
         self.handover.stage = Stage::Due;
     }
 
-    /// The message that makes a pooled connection this session's.
+    /// The message that makes any pooled connection this session's.
     pub fn handover(&self) -> Vec<u8> {
-        let Handover { client, last_value, application, .. } = &self.handover;
-        let client: [u8; 16] = std::array::from_fn(|digit| b'a' + (client >> (4 * digit) & 15) as u8);
+        let client = self.handover.client;
+        let digits: [u8; 16] = std::array::from_fn(|digit| b'a' + (client >> (4 * digit) & 15) as u8);
+        self.handover_to(&digits)
+    }
+
+    fn handover_to(&self, client: &[u8]) -> Vec<u8> {
         let [last_value, application, settings] =
-            [last_value, application.as_deref().unwrap_or_default(), &self.reports.settings]
+            [&self.handover.last_value, self.handover.application(), &self.reports.settings]
                 .map(str::as_bytes);
-        message(
-            b'P',
-            &[
-                b"\0--regent.handover ",
-                &client,
-                b" ",
-                last_value,
-                b" ",
-                application,
-                b" ",
-                settings,
-                b"\0\0\0",
-            ],
-        )
+        let start = b"\0--regent.handover ";
+        message(b'P', &[start, client, b" ", last_value, b" ", application, b" ", settings, b"\0\0\0"])
     }
 
     /// Whether the session needs its pooled connection between transactions.
@@ -176,10 +220,10 @@ impl Session {
         }
         let side = self.side.take()?;
         let Connection { answers, reported, .. } = std::mem::take(&mut self.connections[side as usize]);
-        self.handover.stage = Stage::Done;
+        let tenancy = self.handover.leave(&self.reports.settings);
         let Handover { hold, client, life, .. } = &self.handover;
         let owner = (*hold == Hold::Private).then(|| (*client, Arc::downgrade(life)));
-        Some(Remains { answers, statements: self.statements.bequeath(side), reported, owner })
+        Some(Remains { answers, statements: self.statements.bequeath(side), reported, owner, tenancy })
     }
 
     /// Whether the client has only prepared statements, has all the answers, and has not sent `Sync`. asyncpg stays idle
@@ -218,14 +262,20 @@ impl Session {
             return false;
         }
         self.handover.stage = Stage::Sent;
-        self.to_server.push(&self.handover());
+        if self.handover.is_needless(&self.reports.settings) {
+            self.to_server.push(CLOSE_UNNAMED);
+            return false;
+        }
+        let Handover { former, client, .. } = &self.handover;
+        let is_back = former.has_been_plain && former.client == Some(*client);
+        self.to_server.push(&if is_back { self.handover_to(b"=") } else { self.handover() });
         !self.from_client.starts_with(b"Q")
     }
 
-    /// A message up to the handover's `ParseComplete`. Its reports undo those of the former client.
+    /// A message up to the handover's `ParseComplete` or `CloseComplete`. Its reports undo those of the former client.
     pub(super) fn take_handover(&mut self, frame: Frame<'_>) -> Option<Event> {
         match frame.tag {
-            b'1' => {
+            b'1' | b'3' => {
                 self.handover.stage = Stage::Done;
                 self.align_parameters();
                 self.to_client.push(&std::mem::take(&mut self.corrections));

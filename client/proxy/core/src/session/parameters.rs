@@ -1,7 +1,7 @@
 //! `ParameterStatus` messages: the gate's reports, and the settings that drivers follow.
 
 use super::Session;
-use super::handover::{Hold, Stage};
+use super::handover::Stage;
 use crate::frame::{message, split_string, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::position::Position;
@@ -84,7 +84,7 @@ impl Session {
             }
             b"regent.seen" => self.position = self.position.max(Position::parse(value)),
             b"regent.learned" => self.learned = self.learned.max(Position::parse(value)),
-            b"regent.held" => self.handover.hold = Hold::parse(value),
+            b"regent.held" => self.handover.take_hold(value),
             b"regent.lastval" => value.clone_into(&mut self.handover.last_value),
             b"regent.bound" => value.clone_into(&mut self.reports.pins),
             b"regent.settings_part" => self.parameters.parts.extend(value.bytes()),

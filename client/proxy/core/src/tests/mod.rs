@@ -14,7 +14,9 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 31] = [
+    let tests: [(Mutant, fn()); 33] = [
+        (Mutant::OtherSettingsPassedOn, pools::a_handover_is_left_out_only_where_nothing_differs),
+        (Mutant::SequenceStatePassedOn, pools::a_handover_is_left_out_only_where_nothing_differs),
         (Mutant::LostCopyForgotten, parking::a_request_never_runs_beside_its_copy),
         (Mutant::CopyAskedAboutEarly, parking::a_request_never_runs_beside_its_copy),
         (Mutant::OldParametersKept, pools::a_client_is_told_the_parameters_of_its_connection),

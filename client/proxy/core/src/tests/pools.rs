@@ -148,6 +148,30 @@ pub fn a_client_is_told_the_parameters_of_its_connection() {
 }
 
 #[test]
+pub fn a_handover_is_left_out_only_where_nothing_differs() {
+    const PLAIN: &str = "regent.held\0off plain\0";
+    const SETTING: &str = "regent.settings\0role=a\0";
+    for (former, own, application, expected) in [
+        (&[PLAIN][..], &[][..], "", "CQ"),
+        (&[PLAIN, SETTING], &[SETTING], "", "CQ"),
+        (&[], &[], "", "PQ"),
+        (&[PLAIN, "regent.held\0off\0"], &[], "", "PQ"),
+        (&[PLAIN, SETTING], &[], "", "PQ"),
+        (&[PLAIN], &[SETTING], "", "PQ"),
+        (&[PLAIN], &["regent.lastval\x007\0"], "", "PQ"),
+        (&[PLAIN], &[], "psql", "PQ"),
+    ] {
+        let mut next = session();
+        next.use_pools(9, application.as_bytes());
+        run(&mut next, Remains::default(), own);
+        let remains = run(&mut session(), Remains::default(), former).1;
+        assert_eq!(send(&mut next, remains, &query("any")), expected, "{former:?} {own:?}");
+        // In both cases an error before the first answer proves that nothing has run.
+        assert_eq!(answer(&mut next, &[(b'E', "C57P01\0\0")]), Some(Event::Unstarted));
+    }
+}
+
+#[test]
 fn long_settings_arrive_in_parts() {
     let mut session = session();
     let parts = ["regent.settings_part\0a=\0", "regent.settings_part\0b\0", "regent.settings\0c\0"];
