@@ -10,6 +10,7 @@
  *	restored.c		a database that was restored from a backup
  *	start.c			a standby that was started without its agent
  *	promotion.c		shortens a promotion
+ *	unlogged.c		the same with many unlogged tables
  *	commits.c		tells the agent whether clients' commits succeed
  *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
  *	subscription.c	what an apply worker reports to its publisher
@@ -127,6 +128,10 @@ extern void settle_start(void);
 /* ---------- promotion.c ---------- */
 
 extern void assist_promotions(void);
+
+/* ---------- unlogged.c ---------- */
+
+extern void unlogged_at_message(ErrorData *edata);
 
 /* ---------- commits.c ---------- */
 

@@ -82,7 +82,10 @@ see_message(ErrorData *edata)
 	 * processes keep the setting.
 	 */
 	if (AmStartupProcess() && ArchiveRecoveryRequested)
+	{
 		wal_init_zero = false;
+		unlogged_at_message(edata);
+	}
 	if (is_watched && edata->message_id != NULL && strcmp(edata->message_id, "received replication command: %s") == 0)
 		before_command(edata);
 	if (prev_emit_log && edata->output_to_server)

@@ -188,6 +188,24 @@ async fn a_promotion_holds_early_requests_and_fills_no_segment_with_zeros() {
 }
 
 #[tokio::test]
+async fn the_checkpoint_after_a_promotion_flushes_its_unlogged_tables() {
+    const TABLES: usize = 300;
+    let primary = Server::start_unfenced("fsync = off").await;
+    let writer = primary.connect().await;
+    let tables: String = (0..TABLES).map(|n| format!("CREATE UNLOGGED TABLE u{n} (v int);")).collect();
+    sql(&writer, &tables).await.unwrap();
+    let server = primary.standby("b", "fsync = on\nlog_checkpoints = on");
+    let client = server.connect().await;
+    sql(&client, "SELECT pg_promote(); CHECKPOINT").await.unwrap();
+
+    let log = server.log();
+    let counts = log.split("sync files=").skip(1).map(|rest| rest.split(',').next().unwrap());
+    assert!(counts.map(|count| count.parse::<usize>().unwrap()).sum::<usize>() >= TABLES, "{log}");
+    assert!(!log.contains("DEBUG"), "{log}");
+    assert_eq!(number(&client, "SELECT count(*) FROM u0").await, 0);
+}
+
+#[tokio::test]
 async fn a_gate_that_counts_old_reports_is_caught_by_the_test_above() {
     let promoted = Promoted::start(Build::CountsOldReports).await;
     passes(promoted.commit).await;
