@@ -7,9 +7,12 @@ use crate::mutant::{self, Mutant};
 use crate::position::Position;
 use crate::{Side, Tier};
 
-/// The bodies of `ParameterStatus` messages, sorted, and one for each name.
+const PREFIX: usize = size_of::<usize>();
+
+/// The bodies of `ParameterStatus` messages, sorted, and one for each name. Each loan of a connection compares two of
+/// these, so they lie in one buffer, each behind its length.
 #[derive(Clone, Default)]
-pub struct Reported(Vec<Vec<u8>>);
+pub struct Reported(Vec<u8>);
 
 /// The values that a rollback restores.
 #[derive(Clone)]
@@ -23,17 +26,16 @@ pub(super) struct Parameters {
 
 impl Default for Parameters {
     fn default() -> Parameters {
-        Parameters {
-            settled: Reported(vec![b"regent.serializable\0off\0".to_vec(), b"regent.settings\0\0".to_vec()]),
-            changed: Reported::default(),
-            parts: Vec::new(),
-        }
+        let mut settled = Reported::default();
+        settled.replace(b"regent.serializable\0off\0");
+        settled.replace(b"regent.settings\0\0");
+        Parameters { settled, changed: Reported::default(), parts: Vec::new() }
     }
 }
 
 impl Parameters {
     pub fn settle(&mut self) {
-        for body in self.changed.0.drain(..) {
+        for body in std::mem::take(&mut self.changed).bodies() {
             self.settled.replace(body);
         }
     }
@@ -43,20 +45,39 @@ impl Reported {
     /// Keeps it if it describes the server's connection to a driver.
     pub fn note(&mut self, body: &[u8]) {
         if !body.starts_with(b"regent.") && !body.starts_with(b"in_hot_standby\0") {
-            self.replace(body.to_vec());
+            self.replace(body);
         }
     }
 
-    fn find(&self, body: &[u8]) -> Result<usize, usize> {
-        let name = split_string(body).0;
-        self.0.binary_search_by(|other| split_string(other).0.cmp(name))
+    fn bodies(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (length, tail) = rest.split_first_chunk::<PREFIX>()?;
+            let body;
+            (body, rest) = tail.split_at(usize::from_ne_bytes(*length));
+            Some(body)
+        })
     }
 
-    fn replace(&mut self, body: Vec<u8>) {
-        match self.find(&body) {
-            Ok(index) => self.0[index] = body,
-            Err(index) => self.0.insert(index, body),
-        }
+    /// The one with the same name.
+    fn find(&self, body: &[u8]) -> Option<&[u8]> {
+        self.bodies().find(|other| split_string(other).0 == split_string(body).0)
+    }
+
+    fn replace(&mut self, body: &[u8]) {
+        let earlier = self.bodies().take_while(|other| split_string(other).0 < split_string(body).0);
+        let start: usize = earlier.map(|other| PREFIX + other.len()).sum();
+        let end = start + self.find(body).map_or(0, |old| PREFIX + old.len());
+        self.0.splice(start..end, body.len().to_ne_bytes().iter().chain(body).copied());
+    }
+
+    /// Those that `known` lacks, or has with another value.
+    fn news_to<'a>(&'a self, known: &'a Reported) -> impl Iterator<Item = &'a [u8]> {
+        let mut known = known.bodies().peekable();
+        self.bodies().filter(move |body| {
+            while known.next_if(|other| other < body).is_some() {}
+            known.next_if_eq(body).is_none()
+        })
     }
 }
 
@@ -99,7 +120,7 @@ impl Session {
                 self.note_reported(body);
                 let is_idle = self.is_idle();
                 let Parameters { settled, changed, .. } = &mut self.parameters;
-                (if is_idle { settled } else { changed }).replace(body.to_vec());
+                (if is_idle { settled } else { changed }).replace(body);
                 return self.take_setting(body);
             }
         }
@@ -131,7 +152,7 @@ impl Session {
 
     /// After [`Session::attach`], with what the connection has reported to the proxy alone.
     pub fn take_reported(&mut self, reported: Reported) {
-        reported.0.iter().for_each(|body| self.note_reported(body));
+        reported.bodies().for_each(|body| self.note_reported(body));
         if self.handover.stage == Stage::Done {
             self.align_parameters();
         }
@@ -141,17 +162,13 @@ impl Session {
     /// current connection differs from what it knows. No transaction may be open.
     pub(super) fn align_parameters(&mut self) {
         let Some(side) = self.side.filter(|_| !mutant::on(Mutant::OldParametersKept)) else { return };
-        let mut news = Vec::new();
-        for body in &self.connections[side as usize].reported.0 {
-            // That a standby is read-only says nothing about the session's next transaction.
-            let is_of_standby = side == Side::Reader && body.starts_with(b"default_transaction_read_only\0");
-            if !is_of_standby && self.parameters.settled.0.binary_search(body).is_err() {
-                news.push(body.clone());
-            }
-        }
-        for body in news {
+        let news = self.connections[side as usize].reported.news_to(&self.parameters.settled);
+        // That a standby is read-only says nothing about the session's next transaction.
+        let news = news
+            .filter(|body| side == Side::Primary || !body.starts_with(b"default_transaction_read_only\0"));
+        for body in news.map(<[u8]>::to_vec).collect::<Vec<_>>() {
             self.correct(&body);
-            self.parameters.settled.replace(body);
+            self.parameters.settled.replace(&body);
         }
     }
 
@@ -163,8 +180,8 @@ impl Session {
 
     /// The client gets nothing of an answer that has ended outside a transaction, but for its reports.
     pub(super) fn keep_parameters(&mut self) {
-        for body in std::mem::take(&mut self.parameters.changed.0) {
-            self.correct(&body);
+        for body in std::mem::take(&mut self.parameters.changed).bodies() {
+            self.correct(body);
             self.parameters.settled.replace(body);
         }
     }
@@ -173,9 +190,9 @@ impl Session {
     /// answer.
     pub(super) fn roll_back_parameters(&mut self) {
         self.parameters.parts = Vec::new();
-        for changed in std::mem::take(&mut self.parameters.changed.0) {
-            if let Ok(index) = self.parameters.settled.find(&changed) {
-                self.correct(&self.parameters.settled.0[index].clone());
+        for changed in std::mem::take(&mut self.parameters.changed).bodies() {
+            if let Some(former) = self.parameters.settled.find(changed).map(<[u8]>::to_vec) {
+                self.correct(&former);
             }
         }
     }
