@@ -6,7 +6,8 @@
  * checkpoint of a clean shutdown, like every later write to them.
  *
  * PostgreSQL announces each copy in a debug message.  From there up to its next other
- * message, it flushes nothing else.  Without those messages, nothing changes.
+ * message, it flushes only these files and their directories.  Without those messages,
+ * nothing changes.
  */
 #include "postgres.h"
 
@@ -66,6 +67,7 @@ static void
 resume_flushes(bool has_failed)
 {
 	List	   *copies = unflushed;
+	const char *directory = "";
 	ListCell   *cell;
 
 	if (copies == NIL)
@@ -80,6 +82,11 @@ resume_flushes(bool has_failed)
 
 		if (!RegisterSyncRequest(&copy->tag, SYNC_REQUEST, false))
 			fsync_fname(copy->path, false);
+		/* For the forks that were removed when recovery began. */
+		get_parent_directory(copy->path);
+		if (strcmp(copy->path, directory) != 0)
+			fsync_fname(copy->path, true);
+		directory = copy->path;
 	}
 }
 

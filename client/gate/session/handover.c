@@ -122,7 +122,7 @@ come_to_rest(void)
 		note_resting(true);
 	/* A proxy of 1.1.0 always sends a handover. */
 	is_plain = is_free && longest_settings > 0 && present_client[0] != '\0' &&
-		unknown_state() == NULL && !has_sequence_state() && NLocBuffer == 0 && has_one_syntax();
+		unknown_state() == NULL && !has_sequence_state() && NLocBuffer == 0 && has_plain_caches();
 	if (is_plain)
 		strcpy(present, "off plain");
 	else if (is_held || unknown_state() == NULL)

@@ -222,11 +222,11 @@ plans_after_replay(void)
 	isolate_if_changed(before_set);
 }
 
-/* Whether another client with the present settings could use every parse tree. */
+/* Whether the caches can pass to another client with the present settings as they are. */
 bool
-has_one_syntax(void)
+has_plain_caches(void)
 {
-	return (syntaxes & ~(1 << standard_conforming_strings)) == 0;
+	return !is_private && syntaxes == 0;
 }
 
 /* After its settings.  Returns false if the connection has entries that cannot be discarded. */

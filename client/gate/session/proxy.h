@@ -240,7 +240,7 @@ extern void define_lastval(void);
 extern void isolate_caches(void);
 extern void plans_before_replay(void);
 extern void plans_after_replay(void);
-extern bool has_one_syntax(void);
+extern bool has_plain_caches(void);
 extern bool hand_over_plans(bool is_other_client);
 extern void plans_before_utility(NodeTag statement);
 extern void plans_after_utility(NodeTag statement);

@@ -262,7 +262,8 @@ fn note_report(group: &Group, link: &mut Link, body: &[u8]) {
 }
 
 /// Returns a connection to its pool once it has skipped the copy.
-async fn reuse(mut link: Link, remains: Remains, lacks_sync: bool) {
+async fn reuse(mut link: Link, mut remains: Remains, lacks_sync: bool) {
+    remains.forget_reports();
     let skipping = async {
         if lacks_sync {
             link.wire.send(&message(b'S', &[])).await?;

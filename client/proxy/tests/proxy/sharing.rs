@@ -122,8 +122,11 @@ async fn equal_clients_need_no_handover_and_still_share_nothing() {
         (1, "INSERT INTO counted DEFAULT VALUES; SELECT 1 / 0", "INSERT 22012 ZI", false),
         (0, "SELECT currval('counted_id_seq'), 1", "55000 ZI", true),
         (0, "DISCARD SEQUENCES", "DISCARD ZI", true),
+        (1, "SET lock_timeout = '7s'", "SET ZI", false),
+        (1, "SHOW lock_timeout", "=7s SHOW ZI", false),
+        // Its plans are private now, and it keeps them.
         (1, "SET work_mem = '7MB'", "SET ZI", false),
-        (1, "SHOW work_mem", "=7MB SHOW ZI", false),
+        (1, "SHOW work_mem", "=7MB SHOW ZI", true),
         (0, "SHOW work_mem", "=4MB SHOW ZI", true),
     ] {
         let before = handovers();

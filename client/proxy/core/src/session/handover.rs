@@ -44,6 +44,11 @@ impl Remains {
         self.owner.as_ref().map(|(client, _)| *client)
     }
 
+    /// The connection has answered the proxy alone, so a report of the gate may have been missed.
+    pub fn forget_reports(&mut self) {
+        self.tenancy.is_plain = false;
+    }
+
     /// Whether that client will not come back to it.
     pub fn is_orphaned(&self) -> bool {
         self.owner.as_ref().is_some_and(|(_, life)| life.strong_count() == 0)
@@ -175,9 +180,16 @@ impl Session {
         self.handover.stage = Stage::Due;
     }
 
-    /// The message that makes any pooled connection this session's.
+    /// The message that makes the next pooled connection this session's. If it is pinned, that is the current one.
     pub fn handover(&self) -> Vec<u8> {
-        let client = self.handover.client;
+        let Handover { former, client, stage, .. } = &self.handover;
+        let is_back = match stage {
+            Stage::Sent => former.client == Some(*client),
+            _ => self.side.is_some() && self.pins().is_some(),
+        };
+        if is_back && former.has_been_plain {
+            return self.handover_to(b"=");
+        }
         let digits: [u8; 16] = std::array::from_fn(|digit| b'a' + (client >> (4 * digit) & 15) as u8);
         self.handover_to(&digits)
     }
@@ -266,9 +278,7 @@ impl Session {
             self.to_server.push(CLOSE_UNNAMED);
             return false;
         }
-        let Handover { former, client, .. } = &self.handover;
-        let is_back = former.has_been_plain && former.client == Some(*client);
-        self.to_server.push(&if is_back { self.handover_to(b"=") } else { self.handover() });
+        self.to_server.push(&self.handover());
         !self.from_client.starts_with(b"Q")
     }
 

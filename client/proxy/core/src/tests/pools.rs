@@ -172,6 +172,16 @@ pub fn a_handover_is_left_out_only_where_nothing_differs() {
 }
 
 #[test]
+fn a_pinned_session_stays_the_client_of_its_connection() {
+    let mut session = session();
+    let (_, remains) = run(&mut session, Remains::default(), &["regent.held\0off plain\0"]);
+    assert!(!session.handover().contains(&b'='), "the next connection may be any");
+    send(&mut session, remains, &query("any"));
+    answer(&mut session, &[(b'3', ""), (b'S', "regent.bound\0temp\0"), (b'Z', "I")]);
+    assert!(session.handover().contains(&b'='));
+}
+
+#[test]
 fn long_settings_arrive_in_parts() {
     let mut session = session();
     let parts = ["regent.settings_part\0a=\0", "regent.settings_part\0b\0", "regent.settings\0c\0"];
