@@ -48,3 +48,24 @@ async fn each_copy_stays_where_the_last_one_was() {
     // The replaced directory is still whole.
     assert_eq!((tablespaces(&old), fs::read_link(old.join("pg_wal")).unwrap()), (first, wal.join("b")));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_leaves_the_tablespace_of_another_instance_alone() {
+    let (bench, a) = lone_primary().await;
+    let tablespace = directory(&bench, "tablespace");
+    sql(&a, &format!("create tablespace fast location '{}'", tablespace.display())).await;
+    sql(&a, "create table far tablespace fast as select 1").await;
+    let b = bench.server("b");
+    copied(&b, &a).await;
+    promote(&b).await;
+    b.checkpoint().await.unwrap();
+    sql(&a, "insert into far values (2)").await;
+    a.stop(Mode::Fast, PATIENCE).await.unwrap();
+
+    let rewind = a.rewind_from(&at(&b), None).await.unwrap();
+    assert!(
+        matches!(&rewind, Rewind::Failed { reason } if reason.contains("another instance")),
+        "{rewind:?}"
+    );
+    copied(&a, &b).await;
+}

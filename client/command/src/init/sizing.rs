@@ -106,34 +106,46 @@ fn check_buffers(check: &mut Check<'_>) {
 
 fn check_pools(check: &mut Check<'_>) {
     let cluster = check.cluster;
-    let own = cluster.setting(&["proxy", "pool_size"]).and_then(|text| text.parse::<u64>().ok());
+    let number = |path: &[&str]| cluster.setting(path).and_then(|text| text.parse::<u64>().ok());
+    let own = number(&["proxy", "pool_size"]);
     let Some(size) = own.or(cluster.pool_size) else { return };
     let key = if own.is_some() { "proxy.pool_size" } else { "pool_size" };
     // In a union too, all proxies can end up at one primary.
     let proxies = cluster.running(Program::Proxy).count() as u64;
-    let pools =
-        cluster.logins().map(|role| access::databases_of(cluster, &role.name)).sum::<usize>().max(1) as u64;
     let others = RESERVED_CONNECTIONS + proxies;
-    let needed = size.saturating_mul(proxies * pools).saturating_add(others);
+    let size_of = |role: &str| number(&["proxy", "pool_sizes", role]).unwrap_or(size);
+    let most = number(&["proxy", "pool_server_limit"]).unwrap_or(u64::MAX);
+    let each =
+        cluster.logins().map(|role| (size_of(&role.name), access::databases_of(cluster, &role.name) as u64));
+    let each = each.fold(0_u64, |sum, (size, databases)| sum.saturating_add(size.saturating_mul(databases)));
+    let each = most.min(if each == 0 { size } else { each });
+    let needed = each.saturating_mul(proxies).saturating_add(others);
     let limit = max_connections(cluster);
     if proxies == 0 {
         check.warn(key, "only proxies pool connections: add \"proxy\" to `run` of a host");
     } else if needed > limit {
         let what = format!(
-            "full pools need {needed} connections (pool size {size} x proxies {proxies} x pairs of role and database \
-             {pools}, and {others} reserved), but max_connections is {limit}, so transactions could fail under load: \
+            "full pools need {needed} connections (proxies {proxies} x {each} for all pairs of role and database, \
+             and {others} reserved), but max_connections is {limit}, so transactions could fail under load: \
              lower it, or set max_connections = {needed}"
         );
         check.warn(key, what);
     }
     let is_distant = |proxy: &Host| cluster.running(Program::Agent).any(|host| host.region != proxy.region);
+    // A small pool for a single role is usually meant as a limit.
+    let largest = cluster.logins().map(|role| size_of(&role.name)).max().unwrap_or(size);
+    let (key, size) = match largest {
+        _ if most < largest => ("proxy.pool_server_limit", most),
+        _ if largest != size => ("proxy.pool_sizes", largest),
+        _ => (key, size),
+    };
     if size < LEAST_DISTANT_POOL
         && cluster.layout != Layout::Union
         && cluster.running(Program::Proxy).any(is_distant)
     {
         let what = format!(
             "at 100 ms from the primary, {size} connections carry only {} statements a second, and prolong a failover \
-             for more than {} active sessions: set it to 64, unless your regions are close",
+             for more than {} active sessions: set it to 64 and max_connections to match, unless your regions are close",
             size * 10,
             size * 3
         );

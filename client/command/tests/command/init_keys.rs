@@ -205,6 +205,13 @@ async fn what_does_less_than_it_seems_to_gets_a_warning() {
         (with("proxy.pool_sise = 4"), Some("did you mean pool_size?")),
         (pools.clone(), Some("max_connections = 332")),
         (format!("{pools}max_connections = 332"), None),
+        (
+            format!("{pools}max_connections = 332\nproxy.pool_sizes = {{ a = 50 }}"),
+            Some("max_connections = 372"),
+        ),
+        (format!("{pools}max_connections = 92\nproxy.pool_server_limit = 40"), None),
+        (format!("{pools}proxy.pool_server_limit = 4"), Some("carry only 40 statements a second")),
+        (format!("{pools}proxy.pool_sizes = {{ a = 2, b = 3 }}"), Some("carry only 30 statements a second")),
         (with("pool_size = 20"), Some("carry only 200 statements a second")),
         (format!("{pools}max_connections = 172\naccess = [{{ action = 'allow', databases = ['a'] }}]"), None),
         (

@@ -120,14 +120,22 @@ pub(crate) fn small_pools(group: &Group, instance: &Instance) -> Vec<String> {
     };
     let mut pools = BTreeMap::new();
     for class in group.shared.classes.sweep().iter().filter(|class| demand(class, instance) > 0) {
-        pools.entry(class.owner.clone()).or_insert((class.size(), 0)).1 += class.busy.locked().count(now());
+        // Each session has a reference. A client that connects anew for each transaction is busy only once.
+        let busy = class.busy.locked().count(now()).min(Arc::strong_count(class));
+        pools.entry(class.owner.clone()).or_insert((class.size(), 0)).1 += busy;
     }
+    let settings = group.shared.settings();
     let warnings = pools.into_iter().filter_map(|(owner, (size, busy))| {
-        let needed = lacking_size(busy, round_trip, size)?.next_power_of_two();
         let [role, database] = owner.each_ref().map(|name| String::from_utf8_lossy(name));
+        let (key, size) = match instance.limit.most().filter(|most| *most < size) {
+            Some(most) => ("pool_server_limit, which follows max_connections unless it is set,", most),
+            None if settings.config.pool_sizes.contains_key(&*role) => ("its entry in pool_sizes", size),
+            None => ("pool_size", size),
+        };
+        let needed = lacking_size(busy, round_trip, size)?.next_power_of_two();
         Some(format!(
             "the pool of role {role:?} to database {database:?} is too small for its distance: after a failover, its \
-             sessions would queue for more than two round trips. Raise pool_size from {size} to {needed}"
+             sessions would queue for more than two round trips. Raise {key} from {size} to {needed}"
         ))
     });
     warnings.collect()

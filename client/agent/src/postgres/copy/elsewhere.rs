@@ -48,6 +48,18 @@ fn map(settings: &Settings, number: &str, there: &str) -> Result<String, Postgre
     Ok(format!("--tablespace-mapping={}={}", escaped(there), escaped(&made.display().to_string())))
 }
 
+/// A copy's directory inside a tablespace of this data directory. It may be that of another server on this machine,
+/// and `pg_rewind` would remove it.
+pub(crate) fn nested_copy(data_dir: &Path) -> Option<PathBuf> {
+    let mut entries = files::entries(data_dir.join("pg_tblspc")).flat_map(files::entries);
+    let found = entries.find(|path| is_copy(path))?;
+    Some(fs::canonicalize(&found).unwrap_or(found))
+}
+
+fn is_copy(directory: &Path) -> bool {
+    directory.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
+}
+
 /// Moves the WAL of a complete copy to where the present data directory has it. If that is not possible, the
 /// WAL stays in the copy.
 pub(crate) fn move_wal(settings: &Settings, copy: &Path) -> Result<(), PostgresError> {
@@ -112,9 +124,7 @@ fn copy_all(from: &Path, to: &Path, owner: Option<RunAs>) -> Result<(), Postgres
 /// Makes an empty directory for a copy, in the place of the present one. It is on record until the copy has
 /// taken its place.
 pub(crate) fn make(settings: &Settings, present: &Path) -> Result<PathBuf, PostgresError> {
-    let name = present.file_name().unwrap_or_default();
-    let was_copied = name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
-    let parent = present.parent().filter(|_| was_copied).unwrap_or(present);
+    let parent = present.parent().filter(|_| is_copy(present)).unwrap_or(present);
     let failed = |source| PostgresError::Elsewhere { path: parent.to_owned(), source };
     fs::create_dir_all(parent).map_err(failed)?;
     let made = loop {

@@ -10,7 +10,7 @@ use super::lineage::{Lineage, fork, segment, shared};
 use super::lsn::{Lsn, timeline_of_segment};
 use super::run::NO_STATISTICS_FILES_SINCE;
 use super::settings::{Settings, Upstream};
-use super::{Cluster, Mode, Role, Server, conninfo, files, hostaddr, lockfile, tail};
+use super::{Cluster, Mode, Role, Server, conninfo, elsewhere, files, hostaddr, lockfile, tail};
 
 /// Time limit for the first checkpoint of a new primary, and for a killed standby to become consistent.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -128,6 +128,14 @@ impl Server {
         if self.ended_before(upstream, &cluster, (&here, &there)).await? {
             self.make_standby(upstream).await?;
             return Ok(Rewind::NotNeeded);
+        }
+        let data_dir = self.data_dir().to_owned();
+        if let Some(nested) = files::off_thread(move || Ok(elsewhere::nested_copy(&data_dir))).await? {
+            let reason = format!(
+                "pg_rewind would remove {}, which may be the tablespace of another instance",
+                nested.display()
+            );
+            return Ok(Rewind::Failed { reason });
         }
         let common = here[..shared(&here, &there)].last().map(|(timeline, _)| *timeline);
         let parted = common.zip(fork(&here, &there));
