@@ -73,7 +73,7 @@ regent_daemon::config! {
     pub(crate) pool_size: Option<usize>,
     /// The same for single roles.
     #[serde(default)]
-    pool_sizes: BTreeMap<String, usize>,
+    pub(crate) pool_sizes: BTreeMap<String, usize>,
     /// The most connections of all pools to one server.
     pub(crate) pool_server_limit: Option<usize>,
     #[serde(default, deserialize_with = "duration")]

@@ -74,7 +74,7 @@ pub struct Args {
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u16).range(1..))]
     trials: u16,
     /// The number of sessions in both surviving regions together
-    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(2..=1000))]
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(2..=2000))]
     sessions: u32,
     /// The pool size of each proxy
     #[arg(long, default_value_t = 64, value_parser = value_parser!(u32).range(1..=500))]
