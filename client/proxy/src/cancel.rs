@@ -8,13 +8,9 @@ use regent_proxy_core::startup::{CancelKey, Greeting};
 use regent_runtime::lock::Lock;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
-
-/// To connect to a silent server. Each takes 2 s.
-const MOST_ATTEMPTS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Cancels(Mutex<HashMap<CancelKey, Arc<Target>>>);
@@ -106,16 +102,10 @@ pub(crate) async fn handle(shared: &Shared, key: CancelKey, is_forwarded: bool) 
             target.backend.locked().clone().inspect(|_| target.is_sent.store(true, Ordering::Relaxed));
         target.is_requested.store(true, Ordering::Relaxed);
         target.requested.notify_one();
-        let Some((instance, key)) = backend else { return Ok(()) };
-        // The statement may be stuck on the same link, and start when that is back.
-        let is_current = || target.backend.locked().as_ref().is_some_and(|(_, present)| *present == key);
-        for _ in 1..MOST_ATTEMPTS {
-            match at_server(shared, &instance, key).await {
-                Err(Failure::Io(error)) if error.kind() == ErrorKind::TimedOut && is_current() => {}
-                result => return result,
-            }
+        if let Some((instance, key)) = backend {
+            at_server(shared, &instance, key).await?;
         }
-        return at_server(shared, &instance, key).await;
+        return Ok(());
     }
     shared.tenure.forward(key).await;
     if !is_forwarded {
