@@ -32,6 +32,8 @@ pub struct ArchiveEnd {
     pub live: Option<Live>,
     /// Whether the archive returns a file after that one.
     pub has_later: bool,
+    /// The last WAL file of the archive before the recovery, if it could be listed.
+    pub listed: Option<String>,
     /// Whether nothing shows that the archive answers, or that the group has no more WAL.
     pub is_unverified: bool,
 }
@@ -113,6 +115,12 @@ impl Live {
 }
 
 impl ArchiveEnd {
+    /// Whether the recovery has replayed all that was listed. Later files are then those of a primary that still runs.
+    fn has_passed_listed(&self) -> bool {
+        // A name begins with its timeline.
+        self.listed.as_ref().is_some_and(|last| last.get(..8) == self.file.get(..8) && *last < self.file)
+    }
+
     pub fn shortfall(&self, reached: &Wal) -> Option<(Difference, String)> {
         if let Some(departure) = self.live.as_ref().and_then(|live| live.departure_of(reached)) {
             return Some(departure);
@@ -121,7 +129,7 @@ impl ArchiveEnd {
             Some(live) if live.is_primary && self.wanted < live.archived => {
                 format!("according to {} the archive should reach {}", live.instance, live.archived)
             }
-            _ if self.has_later => "the archive has later WAL".to_owned(),
+            _ if self.has_later && !self.has_passed_listed() => "the archive has later WAL".to_owned(),
             _ if self.is_unverified => "the archive does not return the file before it either".to_owned(),
             _ => return None,
         };

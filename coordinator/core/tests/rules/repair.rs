@@ -307,6 +307,7 @@ fn a_recovery_into_discarded_wal_has_not_reached_the_end_of_the_archive() {
             wanted: Lsn(end),
             live: Some(live.clone()),
             has_later: false,
+            listed: None,
             is_unverified: false,
         };
         assert_eq!(
@@ -314,6 +315,30 @@ fn a_recovery_into_discarded_wal_has_not_reached_the_end_of_the_archive() {
             is_short,
             "{end}"
         );
+    }
+}
+
+#[test]
+fn wal_that_was_archived_during_the_recovery_is_not_missing() {
+    for (listed, is_short) in [
+        (Some("00000002000000000000000C"), false),
+        (Some("00000002000000000000000D"), true),
+        (Some("000000020000000100000000"), true),
+        (Some("00000001000000000000000F"), true),
+        (Some("00000003000000000000000A"), true),
+        (Some(""), true),
+        (None, true),
+    ] {
+        let found = ArchiveEnd {
+            file: "00000002000000000000000D".to_owned(),
+            wanted: Lsn(13 << 24),
+            live: None,
+            has_later: true,
+            listed: listed.map(str::to_owned),
+            is_unverified: false,
+        };
+        let reached = Wal { timelines: vec![(1, Lsn(0)), (2, Lsn(100))], end: found.wanted };
+        assert_eq!(found.shortfall(&reached).is_some(), is_short, "{listed:?}");
     }
 }
 

@@ -231,7 +231,7 @@ impl Server {
         if let Some(mut journal) = journal {
             // A finished recovery gets no further, even if the evidence of its shortfall is gone.
             if journal.shortfall.is_none() {
-                journal.shortfall = Box::pin(backup.shortfall(&journal)).await?;
+                journal.shortfall = Box::pin(backup.shortfall(&journal, was_complete)).await?;
                 if was_complete
                     && let (Goal::End { .. }, Some((_, why))) = (&journal.goal, &mut journal.shortfall)
                 {

@@ -26,6 +26,8 @@ pub(super) struct Provenance {
     pub remarks: Vec<String>,
     /// The primary of a lost group, as its last mark has it.
     pub writer: Option<Live>,
+    /// The last WAL file of the backup's database in any repository, before the recovery.
+    pub last_wal: Option<String>,
     /// The timelines above the first number and up to the second are another writer's.
     pub foreign: (u32, u32),
     /// Only for a database that this group never had.
@@ -152,6 +154,11 @@ impl Server {
                 Box::pin(self.expect_one_writer(repository, &shelves, first)).await?;
             }
             (None, None) => {}
+        }
+        if repository.numbers().into_iter().all(|number| {
+            shelves.iter().any(|one| one.number == number && one.catalog.system_id() == Some(first.system_id))
+        }) {
+            provenance.last_wal = shelves.iter().map(|shelf| shelf.catalog.last_wal.clone()).max();
         }
         provenance.logins = last_mark.map(|mark| mark.logins.clone()).unwrap_or_default();
         if is_other {

@@ -37,14 +37,18 @@ impl Backup<'_> {
         Wal { timelines, end }
     }
 
+    /// `was_complete` if an earlier attempt has recovered it.
     pub(super) async fn shortfall(
         &self,
         journal: &Journal,
+        was_complete: bool,
     ) -> Result<Option<(Difference, String)>, PostgresError> {
         Ok(match &journal.goal {
             Goal::Certain => None,
             Goal::End { is_own_timeline } => {
-                self.archive_end(journal, *is_own_timeline).await?.shortfall(&self.replayed())
+                let mut end = self.archive_end(journal, *is_own_timeline).await?;
+                end.listed.take_if(|_| was_complete);
+                end.shortfall(&self.replayed())
             }
             Goal::Time { target, checkpoint, must_follow_group } => {
                 let live = if *must_follow_group { journal.live.as_ref() } else { None };
@@ -67,7 +71,8 @@ impl Backup<'_> {
             .live
             .clone()
             .filter(|live| !is_own_timeline || live.wal.timeline() == followed.timeline());
-        let mut end = ArchiveEnd { file, wanted, live, has_later: false, is_unverified: false };
+        let Provenance { writer, last_wal: listed, .. } = Provenance::read(self.dir);
+        let mut end = ArchiveEnd { file, wanted, live, has_later: false, listed, is_unverified: false };
         // A working primary adds files all the time.
         if end.live.as_ref().is_none_or(|live| !live.is_primary) {
             let archive = self.archive(&journal.command);
@@ -75,7 +80,6 @@ impl Backup<'_> {
                 archive.has(&followed, wanted).await? || archive.has_after(&followed, wanted).await?;
             end.is_unverified = !archive.has_before(&followed, wanted).await?;
         }
-        let writer = Provenance::read(self.dir).writer;
         if let Some(writer) = writer.filter(|writer| end.live.is_some() && wanted < writer.archived) {
             end.live = Some(Live { is_primary: true, ..writer });
         }
