@@ -294,6 +294,14 @@ async fn each_client_has_its_own_temp_buffers() {
         assert_eq!(client.sql(&format!("SET temp_buffers = '{foreign}'")).await, "22023 ZI");
     }
     assert_eq!(large.sql("SHOW temp_buffers").await, "=64MB SHOW ZI");
+    // The proxy could not send this again after a refused handover.
+    let long = format!("{WORK}; SELECT length('{}')", "x".repeat(300_000));
+    for _ in 0..2 {
+        for client in [&mut usual, &mut large] {
+            assert_eq!(client.sql(&long).await, "SELECT =300000 SELECT ZI");
+            assert_eq!(client.sql(&long).await, "SELECT =300000 SELECT ZI");
+        }
+    }
 }
 
 const SETTINGS: &str = "

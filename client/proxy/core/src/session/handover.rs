@@ -92,6 +92,8 @@ pub(super) enum Stage {
 #[derive(Clone, Default)]
 pub(super) struct Handover {
     pub stage: Stage,
+    /// The proxy has asked for its answer with a `Flush`.
+    is_flushed: bool,
     /// The gate keeps `currval()` while this stays the same. It changes with the connection, so no old value returns.
     client: Client,
     /// Replaced together with `client`.
@@ -274,12 +276,23 @@ impl Session {
             return false;
         }
         self.handover.stage = Stage::Sent;
+        self.handover.is_flushed = false;
         if self.handover.is_needless(&self.reports.settings) {
             self.to_server.push(CLOSE_UNNAMED);
             return false;
         }
         self.to_server.push(&self.handover());
         !self.from_client.starts_with(b"Q")
+    }
+
+    /// For a message that the proxy cannot keep, and so could not send again if the gate refused the handover. Returns
+    /// whether it has to wait for the gate's answer.
+    pub(super) fn await_handover(&mut self) -> bool {
+        let is_open = self.handover.stage == Stage::Sent;
+        if is_open && !std::mem::replace(&mut self.handover.is_flushed, true) {
+            self.to_server.push(&message(b'H', &[]));
+        }
+        is_open
     }
 
     /// A message up to the handover's `ParseComplete` or `CloseComplete`. Its reports undo those of the former client.

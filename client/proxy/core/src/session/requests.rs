@@ -84,9 +84,12 @@ impl Session {
             match tag {
                 b'X' => return Ok(Next::Terminate),
                 _ if self.input.mode == Mode::Skipping => self.skip()?,
+                b'd' | b'c' | b'f' if self.await_handover() => return Ok(Next::Wait),
                 b'd' | b'c' | b'f' => self.pass_copy_data(tag, length),
                 _ if is_continued => {
-                    if !self.send(admission)? {
+                    if self.in_flight() + length > LONGEST_KEPT && self.await_handover()
+                        || !self.send(admission)?
+                    {
                         return Ok(Next::Wait);
                     }
                 }
@@ -165,6 +168,11 @@ impl Session {
             && self.side == Some(Side::Primary)
             && self.gate == Gate::ChecksDescriptions
             && (self.flights.len() > 1 || self.transaction == Transaction::Idle)
+    }
+
+    /// The bytes of the client that no `ReadyForQuery` has answered.
+    fn in_flight(&self) -> usize {
+        self.flights.front().map_or(0, |first| (self.input.offset - first.offset) as usize)
     }
 
     /// Returns whether the next message could be sent.

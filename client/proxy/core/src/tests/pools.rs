@@ -48,6 +48,24 @@ pub fn a_doubt_covers_no_commit_of_a_former_client() {
 }
 
 #[test]
+fn a_request_that_cannot_be_kept_waits_for_its_handover() {
+    let admission = Admission { is_open: true, position: Some(Position::default()), shown: None };
+    let long = query(&"x".repeat(crate::frame::LONGEST_KEPT));
+    let [mut accepted, mut refused] = [session(), session()];
+    assert_eq!(send(&mut accepted, Remains::default(), &long), "PH");
+    assert_eq!((accepted.forward(admission), accepted.to_server.len()), (Ok(Next::Wait), 0));
+    answer(&mut accepted, &[(b'1', "")]);
+    accepted.forward(admission).unwrap();
+    assert_eq!(accepted.to_server[..], long);
+
+    send(&mut refused, Remains::default(), &long);
+    assert_eq!(answer(&mut refused, &[(b'E', "C57P01\0\0")]), Some(Event::Unstarted));
+    assert_eq!(refused.lose(), Ok(None));
+    assert_eq!(refused.from_client[..], long);
+    assert_eq!(output(&mut refused), "");
+}
+
+#[test]
 pub fn a_connection_with_state_stays() {
     for (report, status) in [("regent.bound\0temp\0", "I"), ("regent.held\0on\0", "I"), ("a\0b\0", "T")] {
         let mut session = session();
