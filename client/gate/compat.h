@@ -22,6 +22,11 @@
 #include "utils/guc_hooks.h"
 #endif
 #include "utils/guc_tables.h"
+#if PG_VERSION_NUM >= 160000
+#include "utils/relfilenumbermap.h"
+#else
+#include "utils/relfilenodemap.h"
+#endif
 
 /* Like Assert(), but tests can turn it on in a server that was built without assertions. */
 #if defined(USE_ASSERT_CHECKING) || defined(REGENT_GATE_CHECKED)
@@ -99,7 +104,11 @@
 
 #if PG_VERSION_NUM >= 160000
 typedef struct RTEPermissionInfo CheckedAccess;
+typedef struct RelFileLocator FileName;
 
+#define database_of_file(name) ((name).dbOid)
+#define relation_of_file(name) RelidByRelfilenumber((name).spcOid, (name).relNumber)
+#define decoding_snapshot(builder) SnapBuildGetOrBuildSnapshot(builder)
 #define CHECKED_ACCESSES permissions
 #define is_access_to_relation(entry) true
 #define is_lock_list_empty(list) dlist_is_empty(list)
@@ -107,7 +116,11 @@ typedef struct RTEPermissionInfo CheckedAccess;
 #define set_sender_latch(sender, new_latch) ((void) 0)
 #else
 typedef struct RangeTblEntry CheckedAccess;
+typedef struct RelFileNode FileName;
 
+#define database_of_file(name) ((name).dbNode)
+#define relation_of_file(name) RelidByRelfilenode((name).spcNode, (name).relNode)
+#define decoding_snapshot(builder) SnapBuildGetOrBuildSnapshot(builder, InvalidTransactionId)
 #define NS_PER_MS UINT64CONST(1000000)
 #define CHECKED_ACCESSES range_table
 #define is_access_to_relation(entry) ((entry)->rtekind == RTE_RELATION)

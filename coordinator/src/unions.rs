@@ -8,7 +8,7 @@ use regent_core::ids::{GroupName, InstanceName};
 use regent_core::log::level::Level;
 use regent_core::log::state::State;
 use regent_core::time::Time;
-use regent_core::union::orders::{Orders, readable_format, version};
+use regent_core::union::orders::{Orders, first_format, readable_format, version};
 use regent_core::union::problems::FRESH;
 use regent_core::union::question::{Answer, FromUnionAgent, Question, ToUnionAgent};
 use regent_core::union::report::Report;
@@ -33,12 +33,18 @@ struct Agent {
     level: Level,
     gate_format: Option<i16>,
     queue: mpsc::Sender<ToUnionAgent>,
-    /// The id of the union, the version and the format of the last orders that it was sent.
-    ordered: Option<(u64, u64, i16)>,
+    /// The id of the union, the version and the formats of the last orders that it was sent.
+    ordered: Option<(u64, u64, i16, Option<i16>)>,
     report: Option<(Time, Arc<Report>)>,
     /// The number of the last question.
     asked: u64,
     open_questions: BTreeMap<u64, oneshot::Sender<Answer>>,
+}
+
+/// By the newest stream of that instance.
+fn abilities(streams: &BTreeMap<u64, Agent>, instance: &InstanceName) -> Option<(Level, Option<i16>)> {
+    let agent = streams.values().rfind(|agent| agent.instance == *instance)?;
+    Some((agent.level, agent.gate_format))
 }
 
 impl UnionAgents {
@@ -137,15 +143,15 @@ impl UnionAgents {
     fn order(&self, state: &State) {
         for union in state.unions.values() {
             let mut agents = self.agents.locked();
+            let first_format =
+                first_format(state, union, |group, instance| abilities(agents.get(group)?, instance));
             for group in union.groups() {
-                let readable_format = readable_format(state, group, |instance| {
-                    let agent = agents.get(group)?.values().rfind(|agent| agent.instance == *instance)?;
-                    Some((agent.level, agent.gate_format))
-                });
-                let present = Some((union.id, version(state, union), readable_format));
+                let readable_format =
+                    readable_format(state, group, |instance| abilities(agents.get(group)?, instance));
+                let present = Some((union.id, version(state, union), readable_format, first_format));
                 let streams = agents.get_mut(group).into_iter().flat_map(BTreeMap::values_mut);
                 for agent in streams.filter(|agent| agent.ordered != present) {
-                    let orders = Orders { readable_format, ..Orders::of(state, union) };
+                    let orders = Orders { readable_format, first_format, ..Orders::of(state, union) };
                     if agent.queue.try_send(ToUnionAgent::Orders(orders)).is_ok() {
                         agent.ordered = present;
                     }

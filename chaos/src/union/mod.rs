@@ -7,6 +7,8 @@
 
 #[cfg(feature = "harness")]
 pub mod bench;
+#[cfg(feature = "harness")]
+mod bulk;
 pub mod demo;
 #[cfg(feature = "harness")]
 pub mod faults;

@@ -1,5 +1,6 @@
 //! `regent-chaos union`: all regions write and home migrates, while faults follow each other.
 
+use super::bulk;
 use super::faults::Fault;
 use super::load::Load;
 use super::shop::Mix;
@@ -47,6 +48,9 @@ pub struct Args {
     /// Begin with a transaction in us-west that keeps its snapshot this long, such as 10m
     #[arg(long, value_name = "SPAN", value_parser = humantime::parse_duration)]
     hold: Option<Duration>,
+    /// Update 20,000 rows in one transaction at this interval, such as 20s, in each region in turn
+    #[arg(long, value_name = "SPAN", value_parser = humantime::parse_duration)]
+    bulk: Option<Duration>,
 }
 
 /// Returns whether the regions have all that they should.
@@ -62,7 +66,11 @@ pub async fn run(args: Args) -> anyhow::Result<bool> {
 async fn play(stage: &mut Stage, args: &Args) -> anyhow::Result<String> {
     stage.cluster.set_link_tick(super::speed::LINK_TICK)?;
     let mut load = Load::new(stage, Mix::Ordinary, args.seed.into(), args.rate)?;
-    stage.create_shop(&mut load, "").await?;
+    if args.bulk.is_some() {
+        bulk::create(stage).await?;
+    }
+    stage.create_shop(&mut load, args.bulk.map_or("", |_| bulk::RULE)).await?;
+    let deliveries = args.bulk.map(|pause| bulk::start(stage, pause));
     let mut storage = Storage::new(stage, args.retention).await?;
     let transaction = hold_snapshot(stage, args.hold.unwrap_or_default()).await?;
     load.start_migrations(stage, Duration::from_secs(8), args.hold.unwrap_or_default());
@@ -93,9 +101,13 @@ async fn play(stage: &mut Stage, args: &Args) -> anyhow::Result<String> {
         }
     }
     transaction.await?.context("the long transaction has failed")?;
+    drop(deliveries);
     let account = load.stop().await?;
     ensure!(account.migrations > 0, "no migration has succeeded");
-    let verdict = judge(stage, &account).await?;
+    let mut verdict = judge(stage, &account).await?;
+    if args.bulk.is_some() {
+        verdict += &format!("; {} large transactions are whole", bulk::check(stage).await?);
+    }
     if stage.members.contains(&FOURTH) {
         stage.remove_region(FOURTH).await?;
     }

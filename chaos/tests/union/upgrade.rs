@@ -20,6 +20,8 @@ use tokio_postgres::error::SqlState;
 const STOCK: &str =
     "create table stock (id int primary key, count smallint not null); insert into stock values (1, 0)";
 const SERVER: &str = "select current_setting('cluster_name')";
+const PACKS: &str =
+    "select count(packed) > 0, (select bool_and(subbinary) from pg_subscription) from regent.journal";
 /// `regent-proxy --check` warns so of the setup SQL of an earlier release.
 const OLD_SETUP: &str = "setup SQL is missing or outdated";
 /// A writer's longest time without a commit: a statement that the proxy holds in vain, and then a new login.
@@ -118,6 +120,8 @@ async fn drained_regions(stage: &mut Stage) -> anyhow::Result<()> {
     for region in ALL {
         renew_setup(stage, region).await?;
     }
+    until_all_have(stage, PACKS, "t|t").await?;
+    load.until_written(0, 20).await?;
     judge_with_proxies(stage, load).await
 }
 
@@ -151,8 +155,8 @@ async fn mixed_versions(stage: &mut Stage) -> anyhow::Result<()> {
     migrate(stage, &mut load, "a new home migrates an old region", &MIGRATIONS[2..5]).await?;
     upgrade_under_session(stage, &load, 1).await?;
     upgrade_proxy(stage, &load, 1).await?;
-    until("only the standby holds format 3 back", async || {
-        for (region, expected) in [(1, "2|3"), (2, "2|3"), (0, "2|2")] {
+    until("only the standby holds the new formats back", async || {
+        for (region, expected) in [(1, "2|4"), (2, "2|4"), (0, "2|2")] {
             let formats = stage.as_superuser(region, FORMATS).await?;
             ensure!(formats == expected, "{} has {formats}", REGIONS[region]);
         }
@@ -168,14 +172,14 @@ async fn mixed_versions(stage: &mut Stage) -> anyhow::Result<()> {
     until_proxy_writes(stage, &load, 0, Target::OwnRegion).await?;
     let status = stage.regent("union status").await?.text;
     println!("{status}");
-    ensure!(status.contains("format 3 wait for this group"), "the status does not name the old gate");
+    ensure!(status.contains("format 4 wait for this group"), "the status does not name the old gate");
     stage.until_calm().await?;
     restart(stage, standby).await?;
-    until_all_have(stage, FORMATS, "3|3").await?;
+    until_all_have(stage, FORMATS, "4|4").await?;
     for region in [0, 1] {
         renew_setup(stage, region).await?;
     }
-    migrate(stage, &mut load, "all have format 3", &MIGRATIONS[7..]).await?;
+    migrate(stage, &mut load, "all have format 4", &MIGRATIONS[7..]).await?;
     let status = stage.regent("union status").await?.text;
     ensure!(status.contains("regent union convert shop public.login"), "{status}");
     println!("{}", stage.succeed("union convert shop public.login --wait 2m").await?);

@@ -6,7 +6,9 @@
  */
 #include "postgres.h"
 
+#include "access/detoast.h"
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "funcapi.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
@@ -21,17 +23,31 @@
 #include "fallbacks.h"
 #include "join.h"
 #include "tables.h"
+#include "turns.h"
 
 /* Clients may wait for the rows of the first batch until the last one is committed.  Fewer commits catch up sooner. */
 #define TRANSACTION_MS 20
 #define BACKLOG_TRANSACTION_MS 100
 #define BACKLOG_AGE_MS 200
 
+/* Such a batch takes a few tenths of a second. */
+#define LARGE_BATCH_BYTES ((Size) 8 * 1024 * 1024)
+
+/* From this revision on, the SQL takes the lock of a large batch together with the applier's. */
+#define REVISION_WITH_TURNS 8
+
+/* After a batch has met the rows of a large one.  Each attempt takes time from that. */
+#define COLLISION_PAUSE_MS 500
+
+/* For each region, the time until which its batches are not tried beside a large one. */
+static int64 paused_until[KEY_STEP];
+
 typedef struct Batch
 {
 	const char *writer;
 	int64		number;
 	List	   *parts;			/* large contents are still in their TOAST table */
+	bool		passes_turn;
 } Batch;
 
 /* The parts have the writer, the number, the link and `seen` in common.  The first three are also arguments for the SQL. */
@@ -55,7 +71,7 @@ with_next_batch(List *heads, List *progress, const char *writer)
 	ScanKeyData keys[2];
 	Reader		reader;
 
-	*batch = (Batch) {writer, number_in(progress, writer) + 1, NIL};
+	*batch = (Batch) {.writer = writer, .number = number_in(progress, writer) + 1};
 	keys[0] = condition_on(1, BTEqualStrategyNumber, F_TEXTEQ, CStringGetTextDatum(writer));
 	keys[1] = condition_on(2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(batch->number));
 	reader = begin_reading("batch", lengthof(keys), keys);
@@ -111,6 +127,17 @@ changes_schema(Batch *batch)
 	return is_found;
 }
 
+static bool
+is_large(Batch *batch)
+{
+	Size		bytes = 0;
+	ListCell   *cell;
+
+	foreach(cell, batch->parts)
+		bytes += toast_raw_datum_size(((Part *) lfirst(cell))->values[BATCH_CONTENT]);
+	return bytes > LARGE_BATCH_BYTES;
+}
+
 /* regent.reserve_tables */
 static bool
 reserve_tables(Batch *batch)
@@ -162,11 +189,13 @@ apply_part(Part *part)
 		call_sql("apply_part", 1, (Datum[]) {as_argument(part)});
 }
 
-/* regent.apply_batch.  `memory` holds one part at a time. */
+/* regent.apply_batch */
 static void
-apply_batch(Batch *batch, MemoryContext memory)
+apply_batch(void *argument)
 {
+	Batch	   *batch = argument;
 	List	   *recipients = recipients_of(batch->writer);
+	MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "regent part", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext outer = MemoryContextSwitchTo(memory);
 	ArrivingBatch arriving;
 	ListCell   *cell;
@@ -177,6 +206,8 @@ apply_batch(Batch *batch, MemoryContext memory)
 	{
 		apply_part(lfirst(cell));
 		publish_part(recipients, lfirst(cell));
+		if (batch->passes_turn)
+			pass_turn();
 		renew_snapshot();
 		MemoryContextReset(memory);
 	}
@@ -186,8 +217,22 @@ apply_batch(Batch *batch, MemoryContext memory)
 	if (has_misfits())
 		call_sql("settle_after", 2, header_of(batch));
 	error_context_stack = arriving.context.previous;
-	MemoryContextSwitchTo(outer);
+	MemoryContextDelete(MemoryContextSwitchTo(outer));
 	count_handled(STEP_APPLY, 1);
+}
+
+/* Returns false if the batch has to wait for the large one of another session, which is itself among the heads. */
+static bool
+apply_beside(Batch *batch)
+{
+	int64	   *pause = &paused_until[(uint32) atoi(batch->writer) % KEY_STEP];
+
+	if (monotonic_ms() < *pause || is_large(batch) || changes_schema(batch) || !reserve_tables(batch))
+		return false;
+	if (work_unless_locked(apply_batch, batch))
+		return true;
+	*pause = monotonic_ms() + COLLISION_PAUSE_MS;
+	return false;
 }
 
 static List *
@@ -207,8 +252,15 @@ find_heads(List *progress)
 	return heads;
 }
 
+static bool
+has_written(void)
+{
+	return TransactionIdIsValid(GetTopTransactionIdIfAny());
+}
+
+/* `began_clean` if the transaction had written nothing before the caller. */
 static Applied
-apply_in_order(MemoryContext memory)
+apply_in_order(Turn turn, bool began_clean)
 {
 	int64		began = monotonic_ms();
 	TimestampTz backlog_before = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), -BACKLOG_AGE_MS);
@@ -220,13 +272,14 @@ apply_in_order(MemoryContext memory)
 
 	while ((batch = first_ready(heads, progress)))
 	{
-		bool		is_migration;
+		bool		is_migration = turn == TURN_ALONE && changes_schema(batch);
 
 		if (result != APPLIED_NOTHING && monotonic_ms() - began > (stored_at(batch) < backlog_before ? BACKLOG_TRANSACTION_MS : TRANSACTION_MS))
 			return APPLIED_SOME;
 		heads = list_delete_ptr(heads, batch);
-		is_migration = changes_schema(batch);
-		if (is_migration ? !DatumGetBool(call_sql("may_apply", 2, header_of(batch))) : !reserve_tables(batch))
+		Invariant(batch->number == number_in(progress, batch->writer) + 1);
+		if (turn == TURN_BESIDE ? !apply_beside(batch) :
+			is_migration ? !DatumGetBool(call_sql("may_apply", 2, header_of(batch))) : !reserve_tables(batch))
 		{
 			is_held = true;
 			continue;
@@ -241,8 +294,19 @@ apply_in_order(MemoryContext memory)
 			}
 			return APPLIED_SOME;
 		}
-		Invariant(batch->number == number_in(progress, batch->writer) + 1);
-		apply_batch(batch, memory);
+		if (turn == TURN_ALONE && began_clean && has_revision(REVISION_WITH_TURNS) && is_large(batch))
+		{
+			/* So does this one: a second applier has to see all that was applied before it. */
+			if (has_written())
+				return APPLIED_SOME;
+			if (!claim_large_batch())
+				return APPLIER_LOCKED;
+			batch->passes_turn = true;
+			apply_batch(batch);
+			return APPLIED_SOME;
+		}
+		if (turn == TURN_ALONE)
+			apply_batch(batch);
 		progress = with_number(progress, batch->writer, batch->number);
 		heads = with_next_batch(heads, progress, batch->writer);
 		result = APPLIED_ALL;
@@ -253,17 +317,14 @@ apply_in_order(MemoryContext memory)
 Applied
 apply_ready_batches(bool reads_acknowledgements)
 {
-	MemoryContext memory;
-	Applied		result;
+	bool		began_clean = !has_written();
+	Turn		turn = take_turn();
 
-	/* An upgrade of the schema holds this lock too. */
-	if (!take_union_lock(queue_id("applied"), 0, ExclusiveLock, false) || !can_move_batches())
+	/* An upgrade of the schema may have had the lock. */
+	if (turn == TURN_REFUSED || !can_move_batches())
 		return APPLIER_LOCKED;
 	renew_snapshot();
-	if (reads_acknowledgements && DatumGetBool(call_sql("read_acknowledgements", 0, NULL)))
+	if (turn == TURN_ALONE && reads_acknowledgements && DatumGetBool(call_sql("read_acknowledgements", 0, NULL)))
 		return APPLIED_SOME;
-	memory = AllocSetContextCreate(CurrentMemoryContext, "regent part", ALLOCSET_DEFAULT_SIZES);
-	result = apply_in_order(memory);
-	MemoryContextDelete(memory);
-	return result;
+	return apply_in_order(turn, began_clean);
 }

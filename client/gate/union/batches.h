@@ -4,10 +4,13 @@
  *	workers.c	the two loops of the agent, and the list of replaced functions
  *	bells.c		wakes those loops when a transaction commits
  *	seal.c		moves the outbox into a batch
+ *	repeats.c	finds the rows that have several states in it
  *	parts.c		packs its entries into parts
- *	senders.c	lets the WAL sender of a link rest between two batches
+ *	packing.c	turns a part into the bytes that travel, and back
+ *	senders.c	keeps the WAL sender of a link from work that sends nothing
  *	store.c		keeps what a link brings
  *	apply.c		applies batches in causal order
+ *	turns.c		lets a second applier work beside a large batch
  *	progress.c	what is applied, what is stored, and who expects it
  *	queues.c	reads and writes the tables of the schema "regent"
  *
@@ -36,7 +39,7 @@ enum
 enum
 {
 	JOURNAL_SENDER, JOURNAL_RECIPIENT, JOURNAL_FORMAT, JOURNAL_KIND, JOURNAL_WRITER, JOURNAL_WRITTEN_AT, JOURNAL_TABLE,
-	JOURNAL_CONTENT, JOURNAL_PLACE, JOURNAL_TRANSACTION, JOURNAL_IS_COPY, JOURNAL_COLUMNS
+	JOURNAL_CONTENT, JOURNAL_PLACE, JOURNAL_TRANSACTION, JOURNAL_IS_COPY, JOURNAL_PACKED, JOURNAL_COLUMNS
 };
 
 /* A row of regent.batch. */
@@ -50,6 +53,7 @@ typedef struct Part
 
 /* Whether C may move batches in this transaction.  Everything below needs that, and an active snapshot. */
 extern bool can_move_batches(void);
+extern bool has_revision(int wanted);
 extern int	local_region(void);
 extern const char *local_writer(void);
 extern Oid	queue_id(const char *name);
@@ -74,6 +78,8 @@ extern void end_reading(Reader *reader);
 extern Datum read_column(Reader *reader, const char *name);
 extern bool has_row_where(const char *table, int key_count, ScanKey keys);
 extern bool has_misfits(void);
+
+/* An earlier revision may lack the last column, if that is null. */
 extern void append_row(const char *table, int column_count, Datum *values, bool *nulls);
 
 /* Replaces the active snapshot, as the next statement would. */
@@ -107,9 +113,6 @@ extern void note_applied(const char *writer, int64 number, Datum sealed);
 /* The two halves of regent.forward. */
 extern List *recipients_of(const char *writer);
 extern void publish_part(List *recipients, Part *part);
-
-/* The content of a part as regent.batch would compress it. */
-extern Datum compressed_content(Jsonb *content);
 
 /* ---------- the steps ---------- */
 
@@ -153,8 +156,7 @@ extern int64 monotonic_ms(void);
 
 /* ---------- senders.c ---------- */
 
-/* For the end of an aborted transaction.  A WAL sender has one for each commit that it decodes. */
-extern void rest_if_link_sender(void);
+extern void senders_hook(void);
 
 #pragma GCC visibility pop
 

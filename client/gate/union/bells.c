@@ -130,8 +130,6 @@ at_transaction_event(XactEvent event, void *argument)
 		is_due[bell] = false;
 	}
 	is_silent = false;
-	if (event == XACT_EVENT_ABORT)
-		rest_if_link_sender();
 }
 
 Size

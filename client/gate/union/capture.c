@@ -16,7 +16,6 @@
 #include "access/table.h"
 #include "access/tableam.h"
 #include "access/xact.h"
-#include "access/xlog.h"
 #include "catalog/pg_type.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
@@ -26,6 +25,7 @@
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
+#include "chunks.h"
 #include "fallbacks.h"
 #include "partial.h"
 #include "shadow.h"
@@ -253,7 +253,7 @@ static void
 note_removal(Shadow *shadow, HeapTuple deleted)
 {
 	JsonbPair	pairs[] = {
-		json_pair("place", json_number(GetXLogInsertRecPtr())),
+		json_pair("place", json_number(shadow->place)),
 		json_pair("deleted", shadow->nulls[DELETED] ? JSON_NULL : json_container(shadow->values[DELETED])),
 		json_pair("removed", json_container(write_span(shadow->layout, deleted)))
 	};
@@ -371,10 +371,16 @@ capture_event(TriggerData *event)
 	const char *reason;
 
 	if (!fast_paths || !TRIGGER_FIRED_AFTER(event->tg_event) || !TRIGGER_FIRED_FOR_ROW(event->tg_event))
+	{
+		write_chunks();
 		return false;
+	}
 	reason = record_event(event);
 	if (reason)
+	{
+		write_chunks();
 		return fall_back(STEP_CAPTURE, reason);
+	}
 	count_handled(STEP_CAPTURE, 1);
 	return true;
 }

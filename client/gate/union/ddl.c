@@ -32,7 +32,7 @@
 static ProcessUtility_hook_type next_ProcessUtility = NULL;
 
 static bool replicates_ddl = true;
-static int	union_format = 3;
+static int	union_format = 4;
 static bool is_capturing = false;
 
 /* The last transaction of this session that has recorded a schema change. */

@@ -21,6 +21,7 @@
 
 #include "../fence/fence.h"
 #include "batches.h"
+#include "chunks.h"
 #include "ddl.h"
 #include "fallbacks.h"
 #include "receipts.h"
@@ -131,7 +132,9 @@ enter_utility(UTILITY_PARAMETERS)
 	/* What it has written is unknown.  The transaction of this statement waits in its place. */
 	if (commit_prepared && hooks == &with_union && IsTransactionState() && is_union_schema(get_namespace_oid("regent", true)))
 		hold_commit_to_bound();
+	write_chunks();
 	hooks->utility(UTILITY_ARGUMENTS);
+	write_chunks();
 	if (is_definition || is_refresh)
 		defined_in = GetTopFullTransactionIdIfAny();
 	if (is_uncaptured)
@@ -175,6 +178,9 @@ static void
 enter_finish(QueryDesc *query)
 {
 	chosen()->finish(query);
+	/* The check of a foreign key runs such a query between two states. */
+	if (!(query->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS))
+		write_chunks();
 }
 
 static void
@@ -213,6 +219,7 @@ before_commit(void)
 	refuse_overtaken_change();
 	if (!may_have_union())
 		return;
+	write_chunks();
 	seal_schema_changes();
 	if (note_due_bells())
 		hold_commit_to_bound();
@@ -262,6 +269,8 @@ install_union(void)
 	add_shared_memory(receipts_size, receipts_startup, "regent_receipts");
 	add_listener(&listener);
 	bells_hook();
+	chunks_hooks();
+	senders_hook();
 	receipts_hooks();
 	CacheRegisterSyscacheCallback(NAMESPACEOID, count_schema_change, 0);
 

@@ -31,7 +31,7 @@
 #include "tables.h"
 
 /* The revision of the schema whose SQL the gate equals.  The agent can upgrade that under a running gate. */
-#define KNOWN_REVISION 7
+#define KNOWN_REVISION 8
 
 /* How often a layout is read again because the catalog has changed meanwhile. */
 #define READ_ATTEMPTS 5
@@ -266,12 +266,15 @@ read_writer(Layout *layout)
 
 /* A new revision replaces functions, and format 2 a view, so the cache hears of both. */
 static bool
-is_known_schema(void)
+read_revision(Layout *layout)
 {
 	Datum		revision;
 	Datum		format;
 
-	return read_only_row("membership", "revision", GetLatestSnapshot(), &revision) && DatumGetInt32(revision) <= KNOWN_REVISION &&
+	if (!read_only_row("membership", "revision", GetLatestSnapshot(), &revision))
+		return false;
+	layout->revision = DatumGetInt32(revision);
+	return layout->revision <= KNOWN_REVISION &&
 		read_only_row("membership", "format", GetLatestSnapshot(), &format) && DatumGetInt16(format) >= 2;
 }
 
@@ -323,7 +326,7 @@ read_layout(Layout *layout, Relation relation)
 {
 	layout->relation = RelationGetRelid(relation);
 	layout->schema = get_namespace_oid("regent", true);
-	if (!read_number(layout, relation) || !read_stored(layout, relation) || !is_known_schema() || !read_writer(layout))
+	if (!read_number(layout, relation) || !read_stored(layout, relation) || !read_revision(layout) || !read_writer(layout))
 		return false;
 	layout->name = MemoryContextStrdup(layout->memory, quote_qualified_identifier(get_namespace_name(get_rel_namespace(layout->table)),
 																				  get_rel_name(layout->table)));

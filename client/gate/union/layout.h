@@ -63,6 +63,7 @@ typedef struct Layout
 	int			record_count;
 
 	Oid			schema;			/* regent */
+	int			revision;		/* of that */
 	Oid			shadow;			/* it has the expected columns, a plain index and no trigger */
 	KeyIndex   *shadow_key;
 	KeyIndex   *row_key;		/* see table_key() */

@@ -55,6 +55,15 @@ take_union_lock(Oid subject, int32 part, LOCKMODE mode, bool waits)
 	return acquire(tag_of(subject, part), mode, false, waits);
 }
 
+/* SQL cannot release a transaction's lock early. */
+void
+release_union_lock(Oid subject, int32 part, LOCKMODE mode)
+{
+	LOCKTAG		tag = tag_of(subject, part);
+
+	LockRelease(&tag, mode, false);
+}
+
 /* client/union/sql/lock.sql explains the arguments. */
 static Datum
 take_lock(PG_FUNCTION_ARGS)
@@ -108,7 +117,6 @@ holds_schema_lock(void)
 	return holds_lock(&tag, ExclusiveLock);
 }
 
-/* SQL cannot release a transaction's lock early. */
 void
 release_schema_lock(void)
 {

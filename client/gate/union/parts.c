@@ -9,6 +9,7 @@
 
 #include "batches.h"
 #include "json.h"
+#include "packing.h"
 #include "parts.h"
 
 #define PART_BYTES (1024 * 1024)

@@ -5,11 +5,10 @@
  */
 #include "postgres.h"
 
-#include "access/table.h"
-#include "access/toast_internals.h"
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/pg_type.h"
+#include "executor/spi.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -17,6 +16,14 @@
 #include "utils/xid8.h"
 
 #include "batches.h"
+#include "json.h"
+#include "packing.h"
+
+typedef struct Recipient
+{
+	int16		region;			/* 0 for all */
+	bool		unpacks;
+} Recipient;
 
 /* One lookup for each writer.  Going backwards, it meets neither the backlog nor the pruned rows. */
 List *
@@ -119,18 +126,38 @@ expects_batches(Reader *link, int source)
 	return false;
 }
 
+/* Revision 7 lacks the column. */
+static bool
+unpacks(Reader *link)
+{
+	return SPI_fnumber(link->table->rd_att, "unpacks") > 0 && DatumGetBool(read_column(link, "unpacks"));
+}
+
+static List *
+with_recipient(List *recipients, int region, bool takes_bytes)
+{
+	Recipient  *recipient = palloc(sizeof(Recipient));
+
+	*recipient = (Recipient) {(int16) region, takes_bytes};
+	return lappend(recipients, recipient);
+}
+
 List *
 recipients_of(const char *writer)
 {
 	Reader		links = begin_reading("sent", 0, NULL);
 	List	   *recipients = NIL;
 	int			link_count = 0;
+	bool		all_unpack = true;
 
 	for (; read_next(&links); link_count++)
+	{
 		if (expects_batches(&links, atoi(writer)))
-			recipients = lappend_int(recipients, DatumGetInt16(read_column(&links, "region")));
+			recipients = with_recipient(recipients, DatumGetInt16(read_column(&links, "region")), unpacks(&links));
+		all_unpack &= unpacks(&links);
+	}
 	end_reading(&links);
-	return recipients && list_length(recipients) == link_count ? list_make1_int(0) : recipients;
+	return recipients && list_length(recipients) == link_count ? with_recipient(NIL, 0, all_unpack) : recipients;
 }
 
 void
@@ -140,32 +167,23 @@ publish_part(List *recipients, Part *part)
 
 	foreach(cell, recipients)
 	{
-		bool		nulls[JOURNAL_COLUMNS] = {[JOURNAL_TABLE] = part->nulls[BATCH_TABLE]};
+		Recipient  *recipient = lfirst(cell);
+		bool		nulls[JOURNAL_COLUMNS] = {[JOURNAL_TABLE] = part->nulls[BATCH_TABLE], [JOURNAL_PACKED] = !recipient->unpacks};
 		Datum		values[JOURNAL_COLUMNS] = {
 			[JOURNAL_SENDER] = Int16GetDatum(local_region()),
-			[JOURNAL_RECIPIENT] = Int16GetDatum(lfirst_int(cell)),
+			[JOURNAL_RECIPIENT] = Int16GetDatum(recipient->region),
 			[JOURNAL_FORMAT] = part->values[BATCH_FORMAT_NUMBER],
 			[JOURNAL_KIND] = CStringGetTextDatum("batch"),
 			[JOURNAL_WRITER] = part->values[BATCH_WRITER],
 			[JOURNAL_WRITTEN_AT] = TimestampTzGetDatum(GetCurrentTimestamp()),
 			[JOURNAL_TABLE] = part->values[BATCH_TABLE],
-			[JOURNAL_CONTENT] = part->values[BATCH_CONTENT],
+			[JOURNAL_CONTENT] = recipient->unpacks ? empty_object() : part->values[BATCH_CONTENT],
 			[JOURNAL_PLACE] = Int64GetDatum(GetXLogInsertRecPtr()),
 			[JOURNAL_TRANSACTION] = FullTransactionIdGetDatum(GetTopFullTransactionId()),
-			[JOURNAL_IS_COPY] = BoolGetDatum(false)
+			[JOURNAL_IS_COPY] = BoolGetDatum(false),
+			[JOURNAL_PACKED] = recipient->unpacks ? packed_content(part->values[BATCH_CONTENT]) : 0
 		};
 
 		append_row("journal", JOURNAL_COLUMNS, values, nulls);
 	}
-}
-
-/* PostgreSQL would leave a small part as it is, and compress a large one again for each row of the journal. */
-Datum
-compressed_content(Jsonb *content)
-{
-	Relation	batches = table_open(queue_id("batch"), AccessShareLock);
-	Datum		compressed = toast_compress_datum(JsonbPGetDatum(content), TupleDescAttr(batches->rd_att, BATCH_CONTENT)->attcompression);
-
-	table_close(batches, NoLock);
-	return compressed ? compressed : JsonbPGetDatum(content);
 }

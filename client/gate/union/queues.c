@@ -27,13 +27,14 @@
 
 /* The revisions of the schema whose SQL these files equal.  The agent can upgrade that under a running gate. */
 #define FIRST_REVISION 6
-#define LAST_REVISION 7
+#define LAST_REVISION 8
 #define MOST_ARGUMENTS 3
 
 /* An upgrade and a copy both replace functions, so these hold until a function changes. */
 static uint64 function_changes = 1;
 static uint64 known_at = 0;
 static Oid	schema;
+static int	revision;
 static char writer[32];
 
 static void
@@ -50,8 +51,8 @@ has_known_revision(void)
 	HeapTuple	row = systable_getnext(scan);
 	int			column = SPI_fnumber(table->rd_att, "revision");
 	bool		is_null;
-	int			revision = row && column > 0 ? DatumGetInt32(heap_getattr(row, column, table->rd_att, &is_null)) : 0;
 
+	revision = row && column > 0 ? DatumGetInt32(heap_getattr(row, column, table->rd_att, &is_null)) : 0;
 	systable_endscan(scan);
 	table_close(table, AccessShareLock);
 	return revision >= FIRST_REVISION && revision <= LAST_REVISION;
@@ -79,6 +80,12 @@ can_move_batches(void)
 	}
 	PopActiveSnapshot();
 	return known_at == changes;
+}
+
+bool
+has_revision(int wanted)
+{
+	return revision >= wanted;
 }
 
 int
@@ -209,6 +216,7 @@ append_row(const char *table, int column_count, Datum *values, bool *nulls)
 	ResultRelInfo *target = makeNode(ResultRelInfo);
 	TupleTableSlot *row = MakeSingleTupleTableSlot(relation->rd_att, &TTSOpsVirtual);
 
+	column_count -= relation->rd_att->natts < column_count && nulls[column_count - 1];
 	expect_of_schema(relation->rd_att->natts == column_count, table);
 	memcpy(row->tts_values, values, column_count * sizeof(Datum));
 	memcpy(row->tts_isnull, nulls, column_count * sizeof(bool));

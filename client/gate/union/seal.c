@@ -3,13 +3,16 @@
  *
  * Entries pass two sorts, which spill to disk beyond work_mem.  The first brings
  * the states of each row together, so that only the last one stays.  The second
- * has the order of the batch.
+ * has the order of the batch.  A chunk passes only the second, and stays compressed,
+ * unless one of its rows may have another state.
  */
 #include "postgres.h"
 
+#include "access/detoast.h"
 #include "access/heapam.h"
 #include "access/xact.h"
 #include "catalog/pg_type.h"
+#include "common/hashfn.h"
 #include "miscadmin.h"
 #include "port/pg_bswap.h"
 #include "storage/lmgr.h"
@@ -26,6 +29,7 @@
 #include "json.h"
 #include "partial.h"
 #include "parts.h"
+#include "repeats.h"
 #include "tables.h"
 
 /* What the session remembers of its last seal.  The SQL uses the same settings. */
@@ -58,7 +62,7 @@ typedef struct Entry
 	int32		varlena_header;
 	Subject		subject;
 	int32		identity_size;	/* aligned; 0 in the second sort */
-	char		rest[FLEXIBLE_ARRAY_MEMBER];	/* the identity of its row, its place in big-endian, and its content */
+	char		rest[FLEXIBLE_ARRAY_MEMBER];	/* the identity of its row, its sort key, and its content */
 } Entry;
 
 typedef struct Sealer
@@ -66,6 +70,9 @@ typedef struct Sealer
 	MemoryContext memory;
 	MemoryContext entry_memory;
 	List	   *tables;
+	StringInfoData identity;
+	bool		has_chunks;
+	Repeats    *repeats;		/* only with chunks */
 	Tuplesortstate *by_row;
 	Tuplesortstate *by_place;
 } Sealer;
@@ -173,10 +180,17 @@ is_any(Sealer *sealer, Reader *outbox)
 }
 
 static bool
+is_chunk(Reader *outbox)
+{
+	return DatumGetInt64(outbox_column(outbox, OUTBOX_PLACE)) < 0;
+}
+
+static bool
 needs_sql(Sealer *sealer, Reader *outbox)
 {
 	char	   *kind = TextDatumGetCString(outbox_column(outbox, OUTBOX_KIND));
 
+	sealer->has_chunks |= is_chunk(outbox);
 	return strcmp(kind, "schema") == 0 || strlen(kind) >= sizeof(((Subject *) NULL)->kind);
 }
 
@@ -303,20 +317,125 @@ next_entry(Tuplesortstate *sort)
 	return next_sorted(sort, &entry, &is_null) ? (Entry *) DatumGetPointer(entry) : NULL;
 }
 
-static bool
-take_entry(Sealer *sealer, Reader *outbox)
+/* Big-endian, so that it sorts as bytes.  A whole chunk has the place of its last state. */
+static uint64
+sort_key(int64 place)
 {
-	Jsonb	   *content = DatumGetJsonbP(outbox_column(outbox, OUTBOX_CONTENT));
-	uint64		place = pg_hton64(DatumGetInt64(outbox_column(outbox, OUTBOX_PLACE)));
+	return pg_hton64(place < 0 ? (uint64) -place << 1 | 1 : (uint64) place << 1);
+}
+
+static bool
+has_whole_chunk(Entry *entry)
+{
+	return place_of(entry)[sizeof(uint64) - 1] & 1;
+}
+
+static Subject
+subject_of(Reader *outbox)
+{
 	Subject		subject = {.table = NO_TABLE, .is_copy = DatumGetBool(outbox_column(outbox, OUTBOX_IS_COPY))};
-	StringInfo	identity = makeStringInfo();
 
 	text_to_cstring_buffer(DatumGetTextPP(outbox_column(outbox, OUTBOX_KIND)), subject.kind, sizeof(subject.kind));
 	if (!heap_attisnull(outbox->row, OUTBOX_TABLE, outbox->table->rd_att))
 		subject.table = pg_hton32(DatumGetInt32(outbox_column(outbox, OUTBOX_TABLE)));
-	if (strcmp(subject.kind, "state") == 0 && !subject.is_copy)
-		append_identity(identity, table_of(sealer, &subject), &content->root);
-	sort_entry(sealer, &subject, identity->data, identity->len, &place, content);
+	return subject;
+}
+
+/* Empty for what no other entry supersedes. */
+static StringInfo
+identity_of(Sealer *sealer, Subject *subject, JsonbContainer *content)
+{
+	resetStringInfo(&sealer->identity);
+	if (strcmp(subject->kind, "state") == 0 && !subject->is_copy)
+		append_identity(&sealer->identity, table_of(sealer, subject), content);
+	return &sealer->identity;
+}
+
+static uint64
+hash_of(Sealer *sealer, Subject *subject, JsonbContainer *content)
+{
+	StringInfo	identity = identity_of(sealer, subject, content);
+
+	return identity->len > 0 ? hash_bytes_extended((unsigned char *) identity->data, identity->len, subject->table) | 1 : NO_HASH;
+}
+
+/* `half` is 0 for the place of a state, and 1 for the state. */
+static JsonbValue *
+in_chunk(Jsonb *chunk, uint32 index, uint32 half)
+{
+	JsonbValue *pair = getIthJsonbValueFromContainer(&chunk->root, index);
+
+	expect_of_shadow(pair->type == jbvBinary && JsonContainerSize(pair->val.binary.data) == 2);
+	return getIthJsonbValueFromContainer(pair->val.binary.data, half);
+}
+
+static JsonbContainer *
+state_in_chunk(Jsonb *chunk, uint32 index)
+{
+	JsonbValue *state = in_chunk(chunk, index, 1);
+
+	expect_of_shadow(state->type == jbvBinary);
+	return state->val.binary.data;
+}
+
+static bool
+count_rows(Sealer *sealer, Reader *outbox)
+{
+	Jsonb	   *content = DatumGetJsonbP(outbox_column(outbox, OUTBOX_CONTENT));
+	Subject		subject = subject_of(outbox);
+
+	if (!is_chunk(outbox))
+		count_hash(sealer->repeats, hash_of(sealer, &subject, &content->root));
+	for (uint32 index = 0; is_chunk(outbox) && index < JB_ROOT_COUNT(content); index++)
+		count_hash(sealer->repeats, hash_of(sealer, &subject, state_in_chunk(content, index)));
+	return false;
+}
+
+static bool
+may_repeat_rows(Sealer *sealer, Subject *subject, Jsonb *chunk)
+{
+	for (uint32 index = 0; index < JB_ROOT_COUNT(chunk); index++)
+		if (may_be_repeated(sealer->repeats, hash_of(sealer, subject, state_in_chunk(chunk, index))))
+			return true;
+	return false;
+}
+
+static void
+sort_content(Sealer *sealer, Subject *subject, int64 place, Jsonb *content)
+{
+	StringInfo	identity = identity_of(sealer, subject, &content->root);
+	uint64		key = sort_key(place);
+
+	sort_entry(sealer, subject, identity->data, identity->len, &key, content);
+}
+
+static void
+sort_chunk(Sealer *sealer, Subject *subject, int64 place, struct varlena *stored)
+{
+	Jsonb	   *chunk;
+	uint64		key = sort_key(place);
+
+	if (VARATT_IS_EXTERNAL(stored))
+		stored = detoast_external_attr(stored);
+	chunk = has_repeats(sealer->repeats) ? DatumGetJsonbP(PointerGetDatum(stored)) : NULL;
+	if (chunk && may_repeat_rows(sealer, subject, chunk))
+		for (uint32 index = 0; index < JB_ROOT_COUNT(chunk); index++)
+			sort_content(sealer, subject, integer_or_zero(in_chunk(chunk, index, 0)), JsonbValueToJsonb(in_chunk(chunk, index, 1)));
+	else
+		sort_entry(sealer, subject, "", 0, &key, VARATT_IS_COMPRESSED(stored) ? (Jsonb *) stored : DatumGetJsonbP(PointerGetDatum(stored)));
+}
+
+static bool
+take_entry(Sealer *sealer, Reader *outbox)
+{
+	Datum		content = outbox_column(outbox, OUTBOX_CONTENT);
+	int64		place = DatumGetInt64(outbox_column(outbox, OUTBOX_PLACE));
+	Subject		subject = subject_of(outbox);
+
+	if (is_chunk(outbox))
+		sort_chunk(sealer, &subject, place, (struct varlena *) DatumGetPointer(content));
+	else
+		sort_content(sealer, &subject, place, DatumGetJsonbP(content));
 	simple_heap_delete(outbox->table, &outbox->row->t_self);
 	return false;
 }
@@ -393,6 +512,19 @@ progress_since(List *progress, const char *known)
 	return DatumGetJsonbP(build_object(pairs, count));
 }
 
+static void
+pack_chunk(Sealer *sealer, Packer *packer, Entry *entry)
+{
+	Jsonb	   *chunk;
+
+	MemoryContextSwitchTo(sealer->entry_memory);
+	chunk = DatumGetJsonbP(JsonbPGetDatum(content_of(entry)));
+	for (uint32 index = 0; index < JB_ROOT_COUNT(chunk); index++)
+		pack_entry(packer, &entry->subject, JsonbValueToJsonb(in_chunk(chunk, index, 1)));
+	MemoryContextSwitchTo(sealer->memory);
+	MemoryContextReset(sealer->entry_memory);
+}
+
 /* One snapshot decides the entries and the progress.  So all that their transactions have read is in the batch or before it. */
 static void
 write_batch(Sealer *sealer, List *spans)
@@ -403,6 +535,13 @@ write_batch(Sealer *sealer, List *spans)
 	Packer	   *packer = begin_packing(number, progress_since(progress, remembered(SEALED_PROGRESS, "{}")));
 	Entry	   *entry;
 
+	initStringInfo(&sealer->identity);
+	if (sealer->has_chunks)
+	{
+		sealer->repeats = begin_counting();
+		find_entry(sealer, spans, count_rows);
+		end_counting(sealer->repeats);
+	}
 	sealer->by_row = begin_sort();
 	sealer->by_place = begin_sort();
 	find_entry(sealer, spans, take_entry);
@@ -410,7 +549,10 @@ write_batch(Sealer *sealer, List *spans)
 	tuplesort_performsort(sealer->by_place);
 	while ((entry = next_entry(sealer->by_place)))
 	{
-		pack_entry(packer, &entry->subject, content_of(entry));
+		if (has_whole_chunk(entry))
+			pack_chunk(sealer, packer, entry);
+		else
+			pack_entry(packer, &entry->subject, content_of(entry));
 		pfree(entry);
 	}
 	tuplesort_end(sealer->by_place);

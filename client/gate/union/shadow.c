@@ -6,26 +6,21 @@
 #include "postgres.h"
 
 #include "access/htup_details.h"
-#include "access/table.h"
 #include "access/tableam.h"
 #include "access/xact.h"
-#include "access/xlog.h"
 #include "catalog/pg_type.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
-#include "utils/xid8.h"
 
+#include "chunks.h"
 #include "partial.h"
 #include "shadow.h"
 #include "tables.h"
 
 /* It has written each row that is as it was when its table became shared. */
 #define FIRST_WRITER "0.0"
-
-/* The columns of regent.outbox. */
-enum { TRANSACTION, PLACE, SENDER, RECIPIENT, KIND, WRITER, TABLE_NUMBER, CONTENT, IS_COPY, OUTBOX_COLUMNS };
 
 /* ---------- the stored row ---------- */
 
@@ -36,6 +31,7 @@ open_shadow(Shadow *shadow, Layout *layout, Relation shadows)
 	shadow->relation = shadows;
 	shadow->stored = table_slot_create(shadows, NULL);
 	shadow->is_first = false;
+	shadow->place = next_place();
 	shadow->values = shadow->key + layout->shadow_key->count;
 	shadow->nulls = shadow->key_nulls + layout->shadow_key->count;
 	memset(shadow->key_nulls, false, sizeof(shadow->key_nulls));
@@ -50,7 +46,11 @@ close_shadow(Shadow *shadow)
 bool
 find_shadow(Shadow *shadow)
 {
-	if (!find_by_key(shadow->relation, shadow->layout->shadow_key, shadow->key, shadow->stored))
+	bool		is_found = find_by_key(shadow->relation, shadow->layout->shadow_key, shadow->key, shadow->stored);
+
+	/* Above the place of the write that it has found. */
+	shadow->place = next_place();
+	if (!is_found)
 		return false;
 	heap_deform_tuple(ExecFetchSlotHeapTuple(shadow->stored, false, NULL), shadow->relation->rd_att, shadow->key, shadow->key_nulls);
 	return true;
@@ -299,20 +299,5 @@ state_of(Shadow *shadow, Datum texts, JsonbPair *extra)
 void
 send_state(Shadow *shadow, Datum texts, JsonbPair *extra)
 {
-	Layout	   *layout = shadow->layout;
-	Relation	outbox = table_open(layout->outbox, NoLock);
-	Datum		entry[OUTBOX_COLUMNS];
-	bool		nulls[OUTBOX_COLUMNS] = {false};
-
-	entry[TRANSACTION] = FullTransactionIdGetDatum(GetTopFullTransactionId());
-	entry[PLACE] = Int64GetDatum(GetXLogInsertRecPtr());
-	entry[SENDER] = Int16GetDatum(layout->region);
-	entry[RECIPIENT] = Int16GetDatum(0);
-	entry[KIND] = CStringGetTextDatum("state");
-	entry[WRITER] = CStringGetTextDatum(layout->writer);
-	entry[TABLE_NUMBER] = Int32GetDatum(layout->number);
-	entry[CONTENT] = state_of(shadow, texts, extra);
-	entry[IS_COPY] = BoolGetDatum(false);
-	insert_plain(outbox, entry, nulls);
-	table_close(outbox, NoLock);
+	append_state(shadow->layout, shadow->place, state_of(shadow, texts, extra));
 }

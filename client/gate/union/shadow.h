@@ -15,6 +15,7 @@ typedef struct Shadow
 	Relation	relation;
 	TupleTableSlot *stored;		/* empty unless find_shadow() has found one */
 	bool		is_first;		/* make_first_shadow() has made it */
+	int64		place;			/* of its state, from before the shadow was written */
 	Datum		key[INDEX_MAX_KEYS + SHADOW_COLUMNS];	/* and the other columns behind it */
 	bool		key_nulls[INDEX_MAX_KEYS + SHADOW_COLUMNS];
 	Datum	   *values;			/* those others */

@@ -12,6 +12,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
+#include "packing.h"
 #include "tables.h"
 
 /* Only this link writes parts with this `via`, so no other session can add the same one meanwhile. */
@@ -52,12 +53,12 @@ bool
 store_message(Relation journal, HeapTuple message)
 {
 	Datum		values[JOURNAL_COLUMNS];
-	bool		nulls[JOURNAL_COLUMNS];
+	bool		nulls[JOURNAL_COLUMNS] = {[JOURNAL_PACKED] = true};
 	Part		part = {0};
 	const char *kind;
 	Jsonb	   *content;
 
-	if (RelationGetRelid(journal) != queue_id("journal") || journal->rd_att->natts != JOURNAL_COLUMNS)
+	if (RelationGetRelid(journal) != queue_id("journal") || journal->rd_att->natts < JOURNAL_PACKED || journal->rd_att->natts > JOURNAL_COLUMNS)
 		return false;
 	heap_deform_tuple(message, journal->rd_att, values, nulls);
 	kind = nulls[JOURNAL_KIND] ? "" : TextDatumGetCString(values[JOURNAL_KIND]);
@@ -68,7 +69,8 @@ store_message(Relation journal, HeapTuple message)
 	ring_at_commit(BELL_ARRIVAL);
 	if (nulls[JOURNAL_SENDER] || nulls[JOURNAL_WRITER] || nulls[JOURNAL_CONTENT] || DatumGetInt16(values[JOURNAL_FORMAT]) != BATCH_FORMAT)
 		return fall_back(STEP_STORE, "unknown format");
-	content = DatumGetJsonbP(values[JOURNAL_CONTENT]);
+	content = nulls[JOURNAL_PACKED] ? DatumGetJsonbP(values[JOURNAL_CONTENT]) :
+		unpacked_content(values[JOURNAL_PACKED], &part.values[BATCH_CONTENT]);
 	if (!read_header(content, &part))
 		return fall_back(STEP_STORE, "unknown format");
 	part.values[BATCH_WRITER] = values[JOURNAL_WRITER];
@@ -82,7 +84,8 @@ store_message(Relation journal, HeapTuple message)
 	renew_snapshot();
 	if (is_wanted(&part))
 	{
-		part.values[BATCH_CONTENT] = compressed_content(content);
+		if (nulls[JOURNAL_PACKED])
+			part.values[BATCH_CONTENT] = compressed_content(content);
 		part.values[BATCH_STORED_AT] = TimestampTzGetDatum(GetCurrentTimestamp());
 		append_row("batch", BATCH_COLUMNS, part.values, part.nulls);
 	}

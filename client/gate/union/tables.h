@@ -14,6 +14,7 @@
  *	capture.c	records the usual writes without PL/pgSQL
  *	capture_keyless.c	does so for tables without a key
  *	shadow.c	changes a shadow for them, and sends its state
+ *	chunks.c	writes the states of a statement into few rows of the outbox
  *	positions.c	sees without SQL that no sequence has to move
  *	fallbacks.c	counts what C handles, and what it leaves to SQL
  *	batches.h	lists the files that seal, store and apply batches
@@ -70,6 +71,7 @@ extern void find_plpgsql(void);
 
 /* regent.lock, until the transaction ends. */
 extern bool take_union_lock(Oid subject, int32 part, LOCKMODE mode, bool waits);
+extern void release_union_lock(Oid subject, int32 part, LOCKMODE mode);
 
 extern Size bells_size(void);
 extern void bells_startup(void);

@@ -22,6 +22,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
+#include "packing.h"
 #include "receipts.h"
 #include "tables.h"
 
@@ -433,6 +434,26 @@ compressed(PG_FUNCTION_ARGS)
 	return !PG_ARGISNULL(0) && can_move_batches() ? compressed_content(PG_GETARG_JSONB_P(0)) : call_as_caller(fcinfo);
 }
 
+static Datum
+dialect(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_TEXT_P(cstring_to_text(own_dialect()));
+}
+
+static Datum
+packed(PG_FUNCTION_ARGS)
+{
+	return PG_ARGISNULL(0) ? call_as_caller(fcinfo) : packed_content(PG_GETARG_DATUM(0));
+}
+
+static Datum
+unpacked(PG_FUNCTION_ARGS)
+{
+	Datum		stored;
+
+	return PG_ARGISNULL(0) ? call_as_caller(fcinfo) : JsonbPGetDatum(unpacked_content(PG_GETARG_DATUM(0), &stored));
+}
+
 PGFunction
 batch_function(const char *name, int argument_count, Oid result_type)
 {
@@ -447,6 +468,9 @@ batch_function(const char *name, int argument_count, Oid result_type)
 		{"keep_applying", 0, VOIDOID, keep_applying},
 		{"seal", 0, BOOLOID, seal},
 		{"compressed", 1, JSONBOID, compressed},
+		{"dialect", 0, TEXTOID, dialect},
+		{"packed", 1, BYTEAOID, packed},
+		{"unpacked", 1, JSONBOID, unpacked},
 		{"receive", 0, TRIGGEROID, receive},
 		{"apply_batches", 1, BOOLOID, apply_batches}
 	};

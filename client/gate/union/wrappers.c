@@ -14,6 +14,7 @@
 #include "utils/inval.h"
 #include "utils/syscache.h"
 
+#include "chunks.h"
 #include "context.h"
 #include "join.h"
 #include "layout.h"
@@ -208,6 +209,8 @@ wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 	/* The address in `function` is no source for it: all hooks may change that. */
 	if (wrapper)
 		find_plpgsql();
+	if (wrapper && wrapper != capture && wrapper != capture_as_owner && wrapper != adjust)
+		write_chunks();
 	/* First, so that the wrappers of other hooks go around it. */
 	if (wrapper)
 		function->fn_addr = wrapper;

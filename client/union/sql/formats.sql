@@ -1,4 +1,4 @@
--- Format 3 begins when every instance of every region has an agent and a gate that understand it.
+-- A later format than 2 begins when every instance of every region has an agent and a gate that understand it.
 
 -- Whether this region may send what only that format has. Regions learn it at different times, so a receiver goes by
 -- what a message carries.
@@ -21,8 +21,16 @@ $$;
 
 create or replace function regent.enter_third_format() returns void language plpgsql as $$
 begin
-    update regent.membership set format = 3, readable_format = 3;
+    update regent.membership set format = 3, readable_format = greatest(readable_format, 3);
     perform regent.separate_numbers();
+end $$;
+
+-- For a new union, all of whose instances read that format.
+create or replace function regent.start_in(wanted int) returns void language plpgsql as $$
+begin
+    if wanted >= 2 then perform regent.switch_to_batches(); end if;
+    if wanted >= 3 then perform regent.enter_third_format(); end if;
+    if wanted >= 4 then perform regent.enter_fourth_format(); end if;
 end $$;
 
 -- Announces what this group reads, and switches to the highest format that all regions read. There is no way back.
@@ -38,5 +46,6 @@ begin
     -- A region that acknowledges batches has heard from all that they are ready, and sends nothing else any more.
     if regent.all_read(2) or exists (select from regent.neighbor) then perform regent.switch_to_batches(); end if;
     if former < 3 and regent.all_read(3) then perform regent.enter_third_format(); end if;
+    if former < 4 and regent.all_read(4) then perform regent.enter_fourth_format(); end if;
     return regent.has_format(former + 1);
 end $$;

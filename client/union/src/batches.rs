@@ -41,6 +41,11 @@ impl Database {
         Ok(self.client.batch_execute("call regent.keep_applying()").await?)
     }
 
+    /// Whether another session applies a large batch, and lets this one apply others meanwhile.
+    pub async fn is_beside_large_batch(&self) -> Result<bool, Error> {
+        self.is_true("select regent.is_beside_large_batch()").await
+    }
+
     /// Changes when a schema change has arrived, or has failed for the first time.
     pub async fn last_replay(&self) -> Result<(i32, bool), Error> {
         let query = "select regent.schema_version(), failure is not null from regent.schema_state";

@@ -21,6 +21,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../sql/migrations/5.sql"),
     include_str!("../sql/migrations/6.sql"),
     include_str!("../sql/migrations/7.sql"),
+    include_str!("../sql/migrations/8.sql"),
 ];
 
 /// A serial key must have room for this many rows in each region.
@@ -67,6 +68,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/tables/merging.sql"),
     include_str!("../sql/tables/values.sql"),
     include_str!("../sql/batches/progress.sql"),
+    include_str!("../sql/batches/packing.sql"),
     include_str!("../sql/batches/routes.sql"),
     include_str!("../sql/batches/seal.sql"),
     include_str!("../sql/batches/fetch.sql"),
@@ -138,8 +140,8 @@ pub enum Upgrade {
 }
 
 impl Database {
-    /// Makes the schema, with a publication for each other region.
-    pub async fn install(&mut self, union: &Union, region: RegionNumber) -> Result<(), Error> {
+    /// Makes the schema, with a publication for each other region. All instances of the union must read `format`.
+    pub async fn install(&mut self, union: &Union, region: RegionNumber, format: i16) -> Result<(), Error> {
         let transaction = self.client.transaction().await?;
         migrate(&transaction, 0, region).await?;
         let insert =
@@ -148,14 +150,9 @@ impl Database {
             .execute(insert, &[&union.name.as_str(), &(union.id as i64), &STATE_FORMAT, &REVISION])
             .await?;
         for other in union.members.values().map(|member| member.number).filter(|other| *other != region) {
-            let statements = format!(
-                "insert into regent.sent (region) values ({other});
-                 create publication {} for table regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-                 where (sender = {region} and (recipient = 0 or recipient = {other})) with (publish = 'insert')",
-                Database::publication(other)
-            );
-            transaction.batch_execute(&statements).await?;
+            transaction.batch_execute(&format!("select regent.add_member({other}::smallint)")).await?;
         }
+        transaction.batch_execute(&format!("select regent.start_in({format})")).await?;
         Ok(transaction.commit().await?)
     }
 

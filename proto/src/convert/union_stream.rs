@@ -82,6 +82,8 @@ impl From<Orders> for v1::UnionOrders {
             version: orders.version,
             primaries: primaries.collect(),
             readable_format: orders.readable_format.unsigned_abs().into(),
+            first_format: orders.first_format.unwrap_or(0).unsigned_abs().into(),
+            awaits_formats: orders.first_format.is_none(),
             takes_gate_format: orders.takes_gate_format,
         }
     }
@@ -104,6 +106,7 @@ impl TryFrom<v1::UnionOrders> for Orders {
             version: orders.version,
             primaries: primaries.collect::<Result<_, ConvertError>>()?,
             readable_format: known_format(orders.readable_format).max(1),
+            first_format: (!orders.awaits_formats).then(|| known_format(orders.first_format).max(1)),
             takes_gate_format: orders.takes_gate_format,
         })
     }

@@ -6,12 +6,12 @@ use super::peak::{self, Trial};
 use super::results::Results;
 use super::site::{Site, exchange_marks, narrow_table};
 use super::window::{Window, Work};
-use super::{Settings, Setup, System, name, pglogical, regent};
+use super::{Settings, Setup, System, beside, name, pglogical, regent};
 use crate::bench::report::quantile;
 use crate::union::figures::LAG_LIMIT_MS;
 use crate::union::stage::ALL;
 use anyhow::{Context, ensure};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const REGIONS: f64 = ALL.len() as f64;
@@ -42,8 +42,12 @@ pub enum Case {
     Tables,
     /// One statement updates all rows of a large table
     Update,
+    /// The lag between two regions while they apply that update of the third, and the largest process
+    Beside,
     /// One statement deletes up to a fifth of them
     Delete,
+    /// One session inserts as many rows of 1 kB, 100 in each transaction
+    Bandwidth,
 }
 
 struct Bench<'a> {
@@ -124,6 +128,8 @@ impl Bench<'_> {
                     .await
             }
             Case::Update => self.statement("update", "update large set n = n + 1").await,
+            Case::Beside => self.beside().await,
+            Case::Bandwidth => self.bandwidth().await,
             Case::Delete => {
                 let rows = self.settings.rows / self.settings.runs.max(5);
                 let delete =
@@ -233,11 +239,37 @@ impl Bench<'_> {
         let meters = self.site.meters().await?;
         let client = self.site.client(0, "shop").await?;
         let before = Snapshot::take(self.site, &meters, &[]).await?;
+        let began = Instant::now();
         let rows = client.execute(statement, &[]).await? as f64;
+        self.results.note(&format!("{case}.commit_ms"), began.elapsed().as_secs_f64() * 1e3);
         exchange_marks(&meters).await?;
         let usage = Snapshot::take(self.site, &meters, &[]).await?.since(before);
         self.note_usage(case, "row", &usage, rows);
         self.results.note(&format!("{case}.rows_per_second"), rows / usage.seconds);
+        Ok(())
+    }
+
+    async fn beside(&mut self) -> anyhow::Result<()> {
+        let meters = self.site.meters().await?;
+        let (lag, bytes) = beside::measure(self.site, &meters).await?;
+        self.results.note("beside.lag_max_ms", lag.as_secs_f64() * 1e3);
+        self.results.note("beside.private_mb", bytes / 1e6);
+        exchange_marks(&meters).await
+    }
+
+    async fn bandwidth(&mut self) -> anyhow::Result<()> {
+        const INSERT: &str =
+            "insert into log (line) select repeat(md5(random()::text), 31) from generate_series(1, 100)";
+        const MEGABITS: f64 = 0.8;
+        let meters = self.site.meters().await?;
+        let client = self.site.client(0, "shop").await?;
+        let (began, count) = (Instant::now(), self.settings.rows / 100);
+        for _ in 0..count {
+            client.batch_execute(INSERT).await?;
+        }
+        exchange_marks(&meters).await?;
+        self.results
+            .note("bandwidth.mbit_per_second", f64::from(count) * MEGABITS / began.elapsed().as_secs_f64());
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! [`regent`] and [`pglogical`] each set up a [`site`], on which the [`cases`] run. Most are a [`window`] of steady load,
 //! during which [`cpu`] and [`lag`] measure.
 
+mod beside;
 mod cases;
 mod cpu;
 mod lag;

@@ -37,6 +37,7 @@ pub fn schema(large_rows: u32) -> String {
         create table entry (id bigserial primary key, account bigint not null references account, amount int not null, note text,
             at timestamptz not null default now());
         create table wide (id bigint primary key, n int not null, doc jsonb not null);
+        create table log (id bigserial primary key, line text not null, at timestamptz not null default now());
         insert into mark select i, 0 from generate_series(0, 2) i;
         insert into account select i, i || '@shop.example', 'name ' || i, 0 from generate_series(1, 10000) i;
         insert into wide select i, 0, (select jsonb_object_agg('key' || k, md5(i || '.' || k)) from generate_series(1, 1100) k)

@@ -12,6 +12,7 @@ mod cases;
 mod context;
 mod differential;
 mod home;
+mod large;
 mod locks;
 mod losses;
 mod members;

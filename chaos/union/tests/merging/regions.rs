@@ -130,7 +130,7 @@ impl<'a> Regions<'a> {
         regions.union.members.retain(|_, member| regions.members.contains(&member.number));
         for (number, server) in ALL.into_iter().zip(servers) {
             let mut region = Region::connect(server, database.to_owned()).await;
-            region.agent.install(&regions.union, number).await.unwrap();
+            region.agent.install(&regions.union, number, 1).await.unwrap();
             regions.regions.insert(number, region);
         }
         regions.switch().await;
@@ -157,7 +157,7 @@ impl<'a> Regions<'a> {
         for number in ALL {
             let name = self.create_database("template1").await;
             let mut agent = Database::new(self.server.connect(&name).await).await.unwrap();
-            agent.install(&self.union, number).await.unwrap();
+            agent.install(&self.union, number, 1).await.unwrap();
             names.push(name);
         }
         names
@@ -299,8 +299,14 @@ impl<'a> Regions<'a> {
             sender.agent.seal().await.unwrap();
             sender.agent.exchange().await.unwrap();
         }
-        let query = "select place, to_jsonb(journal)::text from regent.journal
-            where place > $1 and sender = regent.region() and recipient in (0, $2::int) order by place";
+        let content = match sender.agent.revision().await.unwrap() {
+            ..8 => "content",
+            _ => "coalesce(regent.unpacked(packed), content)",
+        };
+        let query = &format!(
+            "select place, (to_jsonb(journal) || jsonb_build_object('part', {content} -> 'part'))::text from regent.journal
+             where place > $1 and sender = regent.region() and recipient in (0, $2::int) order by place"
+        );
         let carried = self.carried.entry((from, to)).or_default();
         let rows = self.regions[&from].worker.query(query, &[carried, &i32::from(to)]).await.unwrap();
         *carried = rows.last().map_or(*carried, |row| row.get(0));
@@ -323,7 +329,13 @@ impl<'a> Regions<'a> {
             region.agent.prepare_for_batches().await.unwrap();
             assert_eq!(answer(region.agent.client(), statements).await, "t");
             if self.kind != Kind::Format2 {
-                region.worker.batch_execute("update regent.membership set format = 3").await.unwrap();
+                // Parts travel as text in the one, and as bytes in the other.
+                let format = if self.kind == Kind::Recommended { 4 } else { 3 };
+                region
+                    .worker
+                    .batch_execute(&format!("update regent.membership set format = {format}"))
+                    .await
+                    .unwrap();
             }
         }
     }
@@ -540,10 +552,19 @@ impl<'a> Regions<'a> {
 /// Applies rows of a journal in one transaction, as a worker that has just started.
 pub async fn apply(worker: &Client, rows: &[String]) {
     worker.batch_execute("set regent_union.careful_until = ''").await.unwrap();
-    let insert = "insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-        select sender, recipient, format, kind, writer, written_at, table_number, content
-        from unnest($1::text[]) as text, jsonb_populate_record(null::regent.journal, text::jsonb)";
-    worker.execute(insert, &[&rows]).await.unwrap();
+    let insert = format!(
+        "insert into regent.journal ({0}) select {0}
+         from unnest($1::text[]) as text, jsonb_populate_record(null::regent.journal, text::jsonb)",
+        sent_columns(rows)
+    );
+    worker.execute(&insert, &[&rows]).await.unwrap();
+}
+
+/// The journal of a release lacks the last one.
+pub fn sent_columns(rows: &[String]) -> String {
+    let is_packed = rows.iter().any(|row| row.contains(r#""packed": ""#));
+    let last = if is_packed { ", packed" } else { "" };
+    format!("sender, recipient, format, kind, writer, written_at, table_number, content{last}")
 }
 
 pub async fn answer(client: &Client, statements: &str) -> String {

@@ -2,7 +2,8 @@
 //! no outgoing one.
 
 use crate::postgres::Server;
-use regent_union::Error;
+use regent_union::{Error, REVISION};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -16,6 +17,8 @@ use super::priority::Priority;
 const POLL: Duration = Duration::from_secs(1);
 /// The pause after an error.
 const AGAIN: Duration = Duration::from_millis(200);
+/// A call of the applier ends after a second, unless a batch takes longer.
+const OVERDUE: Duration = Duration::from_millis(1100);
 
 #[derive(Clone, Copy)]
 pub(super) enum Job {
@@ -84,7 +87,10 @@ async fn work(
         }
         match job {
             Job::Send => database.keep_sending().await?,
-            Job::Apply => database.keep_applying().await?,
+            Job::Apply => tokio::select! {
+                applied = database.keep_applying() => applied?,
+                never = Box::pin(stand_in(server, name, outcomes)) => match never {},
+            },
             Job::Build => {
                 database.run_statements().await?;
                 sleep(POLL).await;
@@ -95,6 +101,31 @@ async fn work(
             && (database.last_replay().await? != first_replay || database.has_stale_defaults().await?)
         {
             return Ok(());
+        }
+    }
+}
+
+/// Applies the batches of other regions while a large one keeps the applier's session.
+async fn stand_in(server: &Server, name: &str, outcomes: &watch::Sender<Result<(), String>>) -> Infallible {
+    sleep(OVERDUE).await;
+    loop {
+        let Err(error) = apply_beside(server, name).await;
+        let _ = outcomes.send(Err(error.to_string()));
+        sleep(AGAIN).await;
+    }
+}
+
+async fn apply_beside(server: &Server, name: &str) -> Result<Infallible, Error> {
+    let database = server.union_database(name).await?;
+    if database.revision().await? < REVISION {
+        return std::future::pending().await;
+    }
+    database.prepare_for_batches().await?;
+    loop {
+        if database.is_beside_large_batch().await? {
+            database.keep_applying().await?;
+        } else {
+            sleep(AGAIN).await;
         }
     }
 }

@@ -223,7 +223,7 @@ impl Keeper {
                 return Ok(look);
             }
             Duty::Install(region) => {
-                session.database.install(union, region).await?;
+                session.database.install(union, region, orders.first_format.unwrap_or(1)).await?;
                 tracing::info!("database {} is prepared for union {}", union.database, union.name);
                 return Ok(look);
             }

@@ -98,10 +98,11 @@ pub(crate) fn start(
     inbox
 }
 
-/// Whether the orders are later, or differ only in the readable format.
+/// Whether the orders are later, or differ only in their formats.
 fn replaces(orders: &Orders, last: &Orders) -> bool {
-    let relabeled = Orders { readable_format: orders.readable_format, ..last.clone() };
-    orders.is_after(last) || (orders.readable_format != last.readable_format && !relabeled.is_after(orders))
+    let relabeled =
+        Orders { readable_format: orders.readable_format, first_format: orders.first_format, ..last.clone() };
+    orders.is_after(last) || (relabeled != *last && !relabeled.is_after(orders))
 }
 
 /// An error of the database has the server's message in its own text already.

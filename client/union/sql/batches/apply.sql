@@ -12,6 +12,20 @@ begin
     if states <> '[]' then perform regent.apply_in_sql(part, states); end if;
 end $$;
 
+-- Excludes all appliers, with the action 'wait' or 'try'. The gate has the first lock during a large batch, and lets another
+-- applier have the second between its parts: see turns.c.
+create or replace function regent.lock_applier(action text) returns boolean language plpgsql as $$
+begin
+    if not regent.lock('regent.batch', case action when 'try' then 'try share' else 'share' end) then return false; end if;
+    return regent.lock('regent.applied', action);
+end $$;
+
+-- Whether another session is in the middle of a large batch.
+create or replace function regent.is_beside_large_batch() returns boolean language plpgsql as $$
+begin
+    return not regent.lock('regent.batch', 'try share');
+end $$;
+
 -- Joins the states of one table in one subtransaction, and after an error in one for each state.
 -- What cannot be joined goes into regent.waiting.
 create or replace function regent.apply_in_sql(part regent.batch, states jsonb) returns void language plpgsql as $$
@@ -19,6 +33,7 @@ declare
     outcome text;
     error text;
     is_patient boolean;
+    is_beside boolean;
 begin
     -- Only a table without a key has this function, for many deletes.
     if jsonb_array_length(states) >= 200 and (select is_keyless from regent.shared where number = part.table_number) then
@@ -33,10 +48,13 @@ begin
         perform regent.join_all(part, states);
         return;
     exception when others then
-        is_patient := not exists (select from regent.waiting where reason = 'lock');
+        is_beside := regent.is_beside_large_batch();
+        is_patient := not is_beside and not exists (select from regent.waiting where reason = 'lock');
     end;
     for place in 0 .. jsonb_array_length(states) - 1 loop
         select * into outcome, error from regent.try_to_join(part.table_number, states -> place, is_patient);
+        -- That lock lasts long, and the rest of this batch must not appear without the state.
+        if outcome = 'lock' and is_beside then raise lock_not_available; end if;
         -- While one state waits for a lock, no other one holds the region up.
         is_patient := is_patient and outcome <> 'lock';
         if outcome not in ('joined', 'known') then perform regent.put_aside(part, states -> place, outcome, error); end if;
@@ -144,8 +162,7 @@ begin
     if regent.lacks_gate() then
         raise exception 'rows cannot be applied with the rights of their owners without the current regent_gate: restart PostgreSQL with `regent restart`';
     end if;
-    -- regent.lock_schema and the retry take this lock too.
-    if not regent.lock('regent.applied', 'try') then return false; end if;
+    if not regent.lock_applier('try') then return false; end if;
     if reads_acknowledgements and regent.read_acknowledgements() then return true; end if;
     progress := regent.progress();
     -- Finding the heads costs as much as a small batch, so a backlog shares one search.

@@ -1,17 +1,13 @@
 -- How a region gets the batches that it lacks. Any message may be lost: each acknowledgement repeats the open request,
 -- and names the request that was served for as long as that is repeated.
 
--- The same value. The gate returns it compressed, which PostgreSQL does only for large rows. The SET clause lets it see the call.
-create or replace function regent.compressed(content jsonb) returns jsonb language plpgsql strict set jit = off as $$
-begin
-    return content;
-end $$;
-
 -- For an apply worker, which only stores. It takes no lock that a client or another link could hold.
 create or replace function regent.store(message regent.journal) returns void language plpgsql as $$
 declare
-    batch_number bigint := message.content ->> 'number';
+    batch_number bigint;
 begin
+    message.content := coalesce(regent.unpacked(message.packed), message.content);
+    batch_number := message.content ->> 'number';
     perform regent.lock('regent.arrivals', 'share'), case when message.kind = 'batch' then nextval('regent.arrivals') end;
     if exists (select from regent.removed where region = message.sender) then return; end if;
     if message.kind = 'acknowledgement' then
@@ -237,7 +233,7 @@ begin
         select * from regent.heads(reachable)
         where stored_at <= now() - least(kept, (select interval '30 s' from regent.removed where region = regent.region_of(writer)))
     loop
-        if not regent.lock('regent.applied', 'try') then return; end if;
+        if not regent.lock_applier('try') then return; end if;
         reachable := regent.join_vectors(reachable, regent.progress());
         for peer in select * from regent.acknowledgements loop
             if (peer.arrived_at > head.stored_at and regent.is_recent(peer.arrived_at)) is not true then return; end if;

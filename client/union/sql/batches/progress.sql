@@ -38,7 +38,30 @@ begin
     return coalesce((select sealed from regent.applied where writer = own order by number desc limit 1), '1:1:');
 end $$;
 
--- The committed entries of the outbox, without a visit to the dead ones that a long transaction keeps there.
+-- The entries in a row of the outbox. The gate writes several states of one table as a *chunk*: an array of [place, state],
+-- whose own place is the negative of the last one.
+create or replace function regent.entries_in(row_place bigint, row_content jsonb) returns table (place bigint, content jsonb)
+language sql immutable rows 1 as $$
+    select row_place, row_content where row_place > 0
+    union all
+    select (pair -> 0)::bigint, pair -> 1 from jsonb_array_elements(row_content) as pair where row_place < 0
+$$;
+
+-- Gives the state of this transaction with that place a row of its own. Only the gate's places are odd.
+create or replace function regent.split_chunk(number int, wanted bigint) returns void language plpgsql set enable_seqscan = off as $$
+begin
+    if wanted % 2 = 0 or exists (select from regent.outbox where transaction = pg_current_xact_id() and place = wanted) then return; end if;
+    with chunk as (
+        delete from regent.outbox where ctid = (
+            select ctid from regent.outbox where transaction = pg_current_xact_id() and place <= -wanted and table_number = number
+            order by place desc limit 1)
+        returning *
+    )
+    insert into regent.outbox (place, sender, kind, writer, table_number, content, is_copy)
+    select entry.place, sender, kind, writer, table_number, entry.content, is_copy from chunk, regent.entries_in(chunk.place, chunk.content) as entry;
+end $$;
+
+-- The committed rows of the outbox, without a visit to the dead ones that a long transaction keeps there.
 create or replace function regent.unsealed() returns setof regent.outbox language sql stable as $$
     select * from regent.outbox
     where transaction >= (select pg_snapshot_xmax(regent.last_seal())) or transaction = any (array(select pg_snapshot_xip(regent.last_seal())))
@@ -119,7 +142,7 @@ end $$;
 -- The states of a table that may not be applied everywhere yet. The caller casts them, which fails for a former name.
 create or replace function regent.recent_states(wanted int, span interval) returns setof jsonb language sql stable as $$
     select state from (
-        select content from regent.outbox where table_number = wanted and kind = 'state'
+        select entry.content from regent.outbox o, regent.entries_in(o.place, o.content) as entry where table_number = wanted and kind = 'state'
         union all
         select jsonb_array_elements(content -> 'entries') from regent.batch left join regent.applied using (writer, number)
         where table_number = wanted

@@ -22,12 +22,15 @@ begin
         ) as best);
 end $$;
 
--- Notes whose batches each neighbor expects from this region.
+-- Notes whose batches each neighbor expects from this region, and in which form.
 create or replace function regent.follow_routes() returns void language plpgsql as $$
+declare
+    own text := case when regent.has_format(4) then regent.dialect() end;
 begin
-    update regent.sent s set origins = wanted from regent.neighbor n, lateral (
-        select array(select key::smallint from jsonb_each(acknowledgement -> 'routes') where (value -> 'path' -> 0)::int = regent.region() order by 1)
-    ) as chosen (wanted) where n.region = s.region and origins <> wanted;
+    update regent.sent s set (origins, unpacks) = (wanted, is_alike) from regent.neighbor n, lateral (
+        select array(select key::smallint from jsonb_each(acknowledgement -> 'routes') where (value -> 'path' -> 0)::int = regent.region() order by 1),
+            (acknowledgement ->> 'dialect' = own) is true
+    ) as chosen (wanted, is_alike) where n.region = s.region and (origins, unpacks) <> (wanted, is_alike);
 end $$;
 
 -- Sends a batch that was just sealed or applied to the regions that expect it.
@@ -51,7 +54,7 @@ begin
     return jsonb_build_object('writer', regent.writer(), 'position', pg_current_wal_insert_lsn() - '0/0', 'applied', regent.progress(),
         'members', array(select region from regent.sent), 'gone', (select gone from regent.retention), 'home', regent.home_report(),
         'owed', (select coalesce(jsonb_object_agg(region, id), '{}') from regent.owed_copy), 'state', (select state from regent.membership),
-        'gives_receipts', true,
+        'gives_receipts', true, 'dialect', regent.dialect(),
         'is_copying', exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.unsealed() where is_copy));
 end $$;
 

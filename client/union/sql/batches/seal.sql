@@ -2,10 +2,14 @@
 
 -- Sends stored batches of one writer. The journal only carries them, and no function reads them from there.
 create or replace function regent.publish(recipient int, origin text, first bigint, last bigint) returns void language plpgsql as $$
+declare
+    packs boolean := not exists (select from regent.sent where recipient in (0, region) and not unpacks);
 begin
-    insert into regent.journal (sender, recipient, format, kind, writer, table_number, content)
-    select distinct on (number, part) regent.region(), publish.recipient, format, 'batch', writer, table_number, content
-    from regent.batch where writer = origin and number between first and last order by number, part;
+    insert into regent.journal (sender, recipient, format, kind, writer, table_number, content, packed)
+    select regent.region(), publish.recipient, format, 'batch', writer, table_number, case when bytes is null then content else '{}' end, bytes
+    from (
+        select distinct on (number, part) * from regent.batch where writer = origin and number between first and last order by number, part
+    ) as parts, regent.packed(case when packs then content end) as bytes;
 end $$;
 
 -- Moves all committed entries into the next batch. Returns whether there were any.
@@ -25,8 +29,10 @@ begin
     perform set_config('regent_union.sealed_snapshot', pg_current_snapshot()::text, false);
     own := regent.writer();
     -- One statement has one snapshot. So a batch has whole transactions, and all that they have read is in it or before it.
-    with taken as (
+    with removed as (
         delete from regent.outbox where transaction >= pg_snapshot_xmax(sealed) or transaction = any (open_then) returning *
+    ), taken as not materialized (
+        select kind, table_number, is_copy, entry.* from removed, regent.entries_in(place, content) as entry
     ), header as materialized (
         select progress, regent.number_in(progress, own) + 1 as number,
             (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(progress - own) where value is distinct from former_progress -> key) as seen
@@ -35,7 +41,7 @@ begin
         select number, version, merged_columns, is_keyless from regent.shared where policy is not null
     ), segmented as (
         -- Each schema change begins a segment. The key of a state is known only in the present version of its table.
-        select taken.*, merged_columns, is_keyless, width_bucket(place, array(select place from taken where kind = 'schema' order by place)) as segment
+        select taken.*, merged_columns, is_keyless, width_bucket(place, array(select place from removed where kind = 'schema' order by place)) as segment
         from taken left join checked on number = table_number and kind = 'state' and not is_copy and version = coalesce((content -> 's')::int, 0)
     ), final as (
         -- Home must not accept a row as it was in the middle of a transaction.

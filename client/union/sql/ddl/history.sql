@@ -37,7 +37,7 @@ end $$;
 
 -- Excludes other schema changes, the dump for a new region, the applier and the retry, until the transaction ends.
 create or replace function regent.lock_schema() returns void language sql as $$
-    select count(regent.lock(name::regclass)) from unnest(array['regent.shared', 'regent.applied', 'regent.waiting']) as name
+    select regent.lock('regent.shared'), regent.lock_applier('wait'), regent.lock('regent.waiting')
 $$;
 
 -- The batches whose states are all in the tables now. A schema change has been checked against exactly these.

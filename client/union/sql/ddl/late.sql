@@ -8,7 +8,8 @@ language sql stable as $$
         where writer = applied.key and number > regent.number_in(known, applied.key) and number <= applied.value::bigint and table_number = wanted
     ) as parts where content ->> 'kind' = 'state'
     union all
-    select regent.writer(), next, is_copy, content from regent.outbox, (select regent.number_in(regent.progress(), regent.writer()) + 1) as own (next)
+    select regent.writer(), next, is_copy, entry.content
+    from regent.outbox o, regent.entries_in(o.place, o.content) as entry, (select regent.number_in(regent.progress(), regent.writer()) + 1) as own (next)
     where table_number = wanted and kind = 'state' and next > regent.number_in(known, regent.writer())
 $$;
 

@@ -206,7 +206,7 @@ end $$;
 -- Fitting locks rows. A batch that met those locks would leave states waiting, and they would keep home from rejecting.
 create or replace function regent.pause_applier() returns boolean language plpgsql set lock_timeout = '1s' as $$
 begin
-    perform regent.lock('regent.applied');
+    perform regent.lock_applier('wait');
     return true;
 exception when lock_not_available or deadlock_detected then
     return false;

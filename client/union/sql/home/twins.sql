@@ -34,7 +34,9 @@ begin
         'reason', 'another row got the same number as its key: restore it with a new one, and check which children are its own'))
     from regent.shared s, lateral (values (twins -> 0, twins -> 1), (twins -> 1, twins -> 0)) as pair (own, other), regent.origin_of(own) as origin
     where case when number = $1 and regent.gives_way(s, own, other) and regent.has_numbered_key(s) then regent.is_home()
-        or exists (select from regent.unsealed() u where u.table_number = $1 and kind = 'state' and content -> 'row' @> key) end;
+        or exists (
+            select from regent.unsealed() u, regent.entries_in(u.place, u.content) as entry
+            where u.table_number = $1 and kind = 'state' and entry.content -> 'row' @> key) end;
 end $$;
 
 -- [table, key, [state, present state]] for each misfit that is the twin of a present row.

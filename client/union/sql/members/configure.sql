@@ -37,8 +37,7 @@ end $$;
 create or replace function regent.add_member(other smallint) returns void language plpgsql as $$
 begin
     insert into regent.sent (region, had_format_1) values (other, not regent.has_batches());
-    execute format('create publication regent_to_%s for table regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-        where (sender = %s and (recipient = 0 or recipient = %1$s)) with (publish = insert)', other, regent.region());
+    execute format('create publication regent_to_%s for %s with (publish = insert)', other, regent.link_contents(other));
 end $$;
 
 create or replace function regent.remove_member(other smallint) returns void language plpgsql as $$

@@ -38,7 +38,7 @@ begin
         where regent.region_of(writer) = regent.region() and number > regent.number_in(progress, writer) and not is_copy offset 0
     ) as parts, jsonb_array_elements(content -> 'entries') with ordinality as listed (entry)
     union all
-    select array[1, place], kind, table_number, content from regent.outbox where not is_copy;
+    select array[1, unsent.place], kind, table_number, unsent.content from regent.outbox o, regent.entries_in(o.place, o.content) as unsent where not is_copy;
     if (select pruned_early is null from regent.retention) then return; end if;
     return query select array[-1, number]::bigint[], 'row', number, state
     from regent.shared, regent.table_keys(number) as key, regent.present_state(number, key) as state

@@ -113,6 +113,26 @@ begin
         and not exists (select from regent.journal where transaction > '0' and format = 1);
 end $$;
 
+-- Lets autovacuum truncate the queues whose files are larger than `most`. That holds writers up for a moment, so it is
+-- not worth it for the room that ordinary work needs again.
+create or replace function regent.shrink_queues(most bigint) returns void language plpgsql as $$
+declare
+    queue regclass;
+    is_large boolean;
+begin
+    for queue, is_large in
+        select oid, pg_relation_size(oid) > most from pg_class where oid = any ('{regent.outbox,regent.journal,regent.batch}'::regclass[])
+            and ('vacuum_truncate=false' = any (reloptions)) = (pg_relation_size(oid) > most)
+    loop
+        begin
+            execute format('lock table %1$s in share update exclusive mode nowait; alter table %1$s set (vacuum_truncate = %2$s)', queue, is_large::text);
+        exception when lock_not_available then
+            -- A vacuum is at work.
+            null;
+        end;
+    end loop;
+end $$;
+
 -- Beside a long transaction, each pruning passes all rows that it has deleted before. So it is rare unless little is kept.
 create or replace function regent.is_pruning_due(kept interval) returns boolean language plpgsql stable as $$
 begin
@@ -132,7 +152,7 @@ begin
         if not regent.is_pruning_due(kept) then return; end if;
         perform regent.record_replaced();
         perform regent.prune_batches(kept), regent.prune_late_writes(), regent.prune_former_rows();
-        perform regent.prune_journal(), regent.prune_dumps();
+        perform regent.prune_journal(), regent.prune_dumps(), regent.shrink_queues(128 << 20);
     end if;
     perform regent.prune_beats(kept);
     perform regent.prune_conflicts(retention.conflicts);

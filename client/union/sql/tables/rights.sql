@@ -159,6 +159,7 @@ begin
         when 'number' then perform regent.pass_number(table_number, detail ->> 0, (detail -> 1)::bigint);
         when 'missing' then perform regent.note_missing_rows(table_number, detail);
         when 'retract' then
+            perform regent.split_chunk(table_number, detail::bigint);
             delete from regent.outbox o where o.table_number = note.table_number and kind = 'state' and ctid = (
                 select ctid from regent.outbox where transaction = pg_current_xact_id() and place >= detail::bigint order by place limit 1);
     end case;

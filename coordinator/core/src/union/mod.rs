@@ -37,9 +37,9 @@ pub const MAX_REPORTED_TABLES: usize = 2_000;
 /// Regions take serial keys this far apart. A stamp has room for as many region numbers.
 pub const KEY_STEP: i64 = 64;
 
-/// The highest version of the rows of the journal: 1 for single states, and 2 for numbered batches.
+/// The highest format of a union: 1 has single states, 2 numbered batches, 3 more kinds of changes, and 4 packed parts.
 /// The schema `regent` has its own revision, which differs during an upgrade.
-pub const FORMAT: i16 = 3;
+pub const FORMAT: i16 = 4;
 
 /// The number of a region in its union, from 1.
 pub type RegionNumber = u8;

@@ -23,6 +23,8 @@ pub struct Orders {
     pub primaries: BTreeMap<GroupName, Primary>,
     /// The highest format that every instance of the receiving group reads, as far as the sending node knows.
     pub readable_format: i16,
+    /// The same for all groups, with which a new union starts. `None` while an agent is about to tell its format.
+    pub first_format: Option<i16>,
     /// Nodes of 1.0.0 do not know that message.
     pub takes_gate_format: bool,
 }
@@ -94,6 +96,7 @@ impl Orders {
             version: version(state, union),
             primaries,
             readable_format: 1,
+            first_format: Some(1),
             takes_gate_format: true,
         }
     }
@@ -103,8 +106,8 @@ impl Orders {
         self.rank() > other.rank()
     }
 
-    fn rank(&self) -> (u64, bool, u64, i16) {
-        (self.union.rank(), self.union.is_deleted, self.version, self.readable_format)
+    fn rank(&self) -> (u64, bool, u64, i16, Option<i16>) {
+        (self.union.rank(), self.union.is_deleted, self.version, self.readable_format, self.first_format)
     }
 
     /// What the agent of a PostgreSQL that is primary has to do. `membership` is what its database says.
@@ -143,6 +146,7 @@ impl Orders {
             _ if layout.shares_all => {
                 return Duty::Refuse("its schema regent is gone: remove this region, and add it again");
             }
+            _ if self.first_format.is_none() => return Duty::Nothing,
             _ => return Duty::Install(region),
         };
         self.union.group(source).map_or(Duty::Nothing, |group| Duty::Copy(region, group.clone()))
@@ -203,6 +207,25 @@ pub fn readable_format(
         _ => 1,
     });
     formats.min().unwrap_or(1)
+}
+
+/// See [`Orders::first_format`].
+pub fn first_format(
+    state: &State,
+    union: &Union,
+    abilities_of: impl Fn(&GroupName, &InstanceName) -> Option<(Level, Option<i16>)>,
+) -> Option<i16> {
+    let mut lowest = FORMAT;
+    for group in union.groups() {
+        let mut instances = state.groups.get(group).into_iter().flat_map(|group| group.instances.keys());
+        if instances.any(
+            |instance| matches!(abilities_of(group, instance), Some((level, None)) if level > Level::SEVENTH),
+        ) {
+            return None;
+        }
+        lowest = lowest.min(readable_format(state, group, |instance| abilities_of(group, instance)));
+    }
+    Some(lowest)
 }
 
 type End<'a> = (RegionNumber, &'a Primary);

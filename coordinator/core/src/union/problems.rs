@@ -116,7 +116,7 @@ fn of_database(union: &Union, group: &GroupName, database: &DatabaseReport, foun
     }));
     if database.has_batches && (1..FORMAT).contains(&database.readable_format) {
         let text = format!(
-            "the fixes of format {FORMAT} wait for this group. Every instance must run with the new agent and gate: \
+            "the improvements of format {FORMAT} wait for this group. Every instance must run with the new agent and gate: \
              upgrade each, and run `regent restart` for it"
         );
         found.push(note(ProblemKind::UnionHazard, text));

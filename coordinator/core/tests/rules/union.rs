@@ -143,6 +143,7 @@ fn a_link_has_the_epochs_of_both_primaries_and_no_agent_follows_old_orders() {
     };
     for (orders, name, membership, expected) in [
         (&orders, "a", None, "Install(1)"),
+        (&Orders { first_format: None, ..orders.clone() }, "a", None, "Nothing"),
         (&orders, "b", None, "Nothing"),
         (&orders, "b", Some(prepared), "Continue"),
         (&orders, "a", Some(Membership { version: orders.version + 1, ..prepared }), "Continue"),
@@ -171,6 +172,24 @@ fn a_group_reads_a_format_only_if_its_agents_and_gates_are_known_to() {
         (Some((Level::EIGHTH, Some(FORMAT + 1))), FORMAT),
     ] {
         assert_eq!(regent_core::union::orders::readable_format(&state, &named("g1"), |_| level), format);
+    }
+}
+
+#[test]
+fn a_new_union_starts_in_the_lowest_format_of_its_groups_once_all_have_told_it() {
+    let mut state = regions();
+    change(&mut state, "shop", create(&["g1", "g2", "g3"]));
+    for (of_second, format) in [
+        (Some((Level::EIGHTH, Some(FORMAT))), Some(FORMAT)),
+        (Some((Level::EIGHTH, Some(3))), Some(3)),
+        (Some((Level::EIGHTH, None)), None),
+        (Some((Level::SEVENTH, None)), Some(2)),
+        (None, Some(1)),
+    ] {
+        let found = regent_core::union::orders::first_format(&state, &orders(&state).union, |group, _| {
+            if group.as_str() == "g2" { of_second } else { Some((Level::EIGHTH, Some(FORMAT))) }
+        });
+        assert_eq!(found, format);
     }
 }
 

@@ -4,7 +4,7 @@
 //! `REGENT_TEST_SEEDS` is the number of runs, and `REGENT_TEST_SEED` the first one.
 
 use crate::cases::read;
-use crate::regions::{ALL, Kind, Regions, answer};
+use crate::regions::{ALL, Kind, Regions, answer, sent_columns};
 use crate::server::Server;
 use rand::prelude::*;
 use serde_json::Value;
@@ -168,9 +168,9 @@ impl Run<'_> {
         // With several new batches, the order of applying would depend on the applier's time limit.
         for batch in rows.chunk_by(|_, next| !begins_batch(next)) {
             let store = format!(
-                "insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-                 select sender, recipient, format, kind, writer, written_at, table_number, content
-                 from jsonb_populate_recordset(null::regent.journal, $rows$[{}]$rows$)",
+                "insert into regent.journal ({0}) select {0}
+                 from jsonb_populate_recordset(null::regent.journal, $rows$[{1}]$rows$)",
+                sent_columns(batch),
                 batch.join(",")
             );
             for _ in 0..deliveries {
@@ -183,7 +183,7 @@ impl Run<'_> {
 }
 
 pub fn begins_batch(row: &str) -> bool {
-    row.parse::<Value>().unwrap()["content"]["part"] == 1
+    row.parse::<Value>().unwrap()["part"] == 1
 }
 
 async fn execute(client: &Client, statements: &str) -> String {

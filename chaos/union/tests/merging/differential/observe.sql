@@ -13,11 +13,11 @@ begin
             shared.name, shared.number);
     end loop;
     -- The order in which a statement visits rows depends on where they are stored.
-    return query select concat_ws(' ', 'outbox', to_jsonb(o) - 'place', case when kind = 'state' then
-        row_number() over (partition by table_number, kind, regent.key_of(table_number, content -> 'row') order by place) end)
-        from regent.outbox o;
+    return query select concat_ws(' ', 'outbox', to_jsonb(o) - '{place, content}'::text[], e.content, case when kind = 'state' then
+        row_number() over (partition by table_number, kind, regent.key_of(table_number, e.content -> 'row') order by e.place) end)
+        from regent.outbox o, regent.entries_in(o.place, o.content) as e;
     return query select concat('batch ', to_jsonb(b) - 'stored_at') from regent.batch b where stored_at >= now();
-    return query select concat('journal ', to_jsonb(j) - '{place, written_at}'::text[])
+    return query select concat('journal ', to_jsonb(j) - '{place, written_at, packed}'::text[], regent.unpacked(packed))
         from regent.journal j where transaction = pg_current_xact_id();
     return query select concat_ws(' ', 'applied', writer, count(*), max(number), count(sealed)) from regent.applied group by writer;
     return query select concat(name, ' ', entry - 'id') from (

@@ -15,10 +15,13 @@ use crate::postgres::{Server, Settings, conf, config};
 /// Rewritten when a package with a shared library is installed, such as the C library or ICU.
 const LINKER_CACHE: &str = "/etc/ld.so.cache";
 
-/// A catalog changes only with a transaction, which changes the snapshot. A connection limit fills without one, and
-/// extensions outside of the usual directory are not listed here.
+/// Has the versions of the rows that the answers come from. A connection limit fills without a change, and extensions
+/// outside of the usual directory are not listed here.
 const CATALOG_VERSION: &str = "
-select concat(pg_current_snapshot(),
+select concat(
+  (select sum(hashtext(concat(xmin, ctid))) from (select xmin, ctid from pg_database
+    union all select xmin, ctid from pg_db_role_setting union all select xmin, ctid from pg_proc where probin <> ''
+    union all select xmin, ctid from pg_collation) as versions),
   array(select (line_number, error) from pg_hba_file_rules where error is not null),
   (select sum(hashtext(file)) from pg_config, pg_ls_dir(setting || '/extension', true, false) file
     where name = 'SHAREDIR'))

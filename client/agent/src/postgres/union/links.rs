@@ -134,7 +134,7 @@ impl Links<'_> {
         let statements = format!(
             "begin; set local statement_timeout = '10s';
              create subscription {name} connection {} publication {}
-               with (create_slot = false, slot_name = {}, copy_data = false, streaming = off)",
+               with (create_slot = false, slot_name = {}, copy_data = false, streaming = off, binary = true)",
             literal(conninfo),
             Database::publication(to),
             literal(slot),

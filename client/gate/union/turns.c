@@ -1,0 +1,99 @@
+/*
+ * turns.c - how a second applier works beside one that has a large batch.
+ *
+ * The two never run at once: the turn is the applier's lock, and the large batch
+ * gives it up between its parts.  So that batch meets no lock of the other applier.
+ * To the other one it is like the open transaction of a client, except that a batch
+ * which meets its rows waits as a whole.  regent.lock_applier has both locks.
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "utils/guc.h"
+#include "utils/resowner.h"
+#include "utils/snapmgr.h"
+
+#include "batches.h"
+#include "tables.h"
+#include "turns.h"
+
+static void
+set_for_now(const char *setting, const char *value)
+{
+	set_config_option(setting, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+}
+
+/* Whoever has the turn gives up every wait for a lock, and a deadlock must not end the large batch instead. */
+static void
+await_turn(void)
+{
+	int			level = NewGUCNestLevel();
+
+	set_for_now("lock_timeout", "0");
+	set_for_now("deadlock_timeout", "1min");
+	take_union_lock(queue_id("applied"), 0, ExclusiveLock, true);
+	AtEOXact_GUC(false, level);
+}
+
+static bool
+excludes_large_batches(void)
+{
+	return take_union_lock(queue_id("batch"), 0, ShareLock, false);
+}
+
+Turn
+take_turn(void)
+{
+	if (excludes_large_batches())
+		return take_union_lock(queue_id("applied"), 0, ExclusiveLock, false) ? TURN_ALONE : TURN_REFUSED;
+	await_turn();
+	return excludes_large_batches() ? TURN_ALONE : TURN_BESIDE;
+}
+
+bool
+claim_large_batch(void)
+{
+	return take_union_lock(queue_id("batch"), 0, ExclusiveLock, false);
+}
+
+void
+pass_turn(void)
+{
+	release_union_lock(queue_id("applied"), 0, ExclusiveLock);
+	await_turn();
+}
+
+bool
+work_unless_locked(void (*work) (void *argument), void *argument)
+{
+	MemoryContext memory = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData  *volatile error = NULL;
+
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(memory);
+	PG_TRY();
+	{
+		int			level = NewGUCNestLevel();
+
+		set_for_now("lock_timeout", "20ms");
+		PushActiveSnapshot(GetTransactionSnapshot());
+		work(argument);
+		PopActiveSnapshot();
+		AtEOXact_GUC(true, level);
+		ReleaseCurrentSubTransaction();
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(memory);
+		error = CopyErrorData();
+		FlushErrorState();
+		RollbackAndReleaseCurrentSubTransaction();
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(memory);
+	CurrentResourceOwner = owner;
+	if (error && error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE && error->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED)
+		ReThrowError(error);
+	return !error;
+}
