@@ -300,7 +300,10 @@ apply_in_order(Turn turn, bool began_clean)
 			if (has_written())
 				return APPLIED_SOME;
 			if (!claim_large_batch())
-				return APPLIER_LOCKED;
+			{
+				is_held = true;
+				continue;
+			}
 			batch->passes_turn = true;
 			apply_batch(batch);
 			return APPLIED_SOME;

@@ -93,7 +93,7 @@ pairs_of(List *states)
 static void
 write_chunk(Chunk *chunk)
 {
-	MemoryContext outer = MemoryContextSwitchTo(chunk->memory);
+	MemoryContext outer = MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "regent row", ALLOCSET_DEFAULT_SIZES));
 	Placed	   *last = llast(chunk->states);
 
 	if (list_length(chunk->states) == 1)
@@ -101,7 +101,7 @@ write_chunk(Chunk *chunk)
 	else
 		write_row(chunk->layout, -last->place, compressed_content(DatumGetJsonbP(pairs_of(chunk->states))));
 	chunk->written_level = GetCurrentTransactionNestLevel();
-	MemoryContextSwitchTo(outer);
+	MemoryContextDelete(MemoryContextSwitchTo(outer));
 }
 
 /* Also those of a level that has been rolled back. */
@@ -204,7 +204,11 @@ at_subtransaction_event(SubXactEvent event, SubTransactionId own, SubTransaction
 		Chunk	   *chunk = lfirst(cell);
 
 		if (chunk->written_level == level)
+		{
 			chunk->written_level = event == SUBXACT_EVENT_COMMIT_SUB ? level - 1 : 0;
+			/* It must not grow, or the trigger of each row would write all earlier states again. */
+			unwritten_bytes = MOST_BYTES;
+		}
 		if (chunk->level == level && event == SUBXACT_EVENT_COMMIT_SUB)
 			chunk->level = level - 1;
 	}

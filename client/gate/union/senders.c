@@ -77,7 +77,10 @@ forget_files(Datum argument, Oid relation)
 	are_files_stale = true;
 }
 
-/* The rows of a catalog give their transaction the snapshot that it needs.  A file of an open transaction is unknown. */
+/*
+ * The rows of a catalog give their transaction its snapshot.  The file of an open transaction has no relation
+ * yet, and is not the journal's: no transaction that writes the journal rewrites it.
+ */
 static bool
 is_other_table(Oid relation)
 {
@@ -89,7 +92,7 @@ is_other_table(Oid relation)
 		return false;
 	large_values = ((Form_pg_class) GETSTRUCT(tuple))->reltoastrelid;
 	ReleaseSysCache(tuple);
-	return relation >= FirstNormalObjectId && relation != journal && relation != large_values;
+	return (!OidIsValid(relation) || relation >= FirstNormalObjectId) && relation != journal && relation != large_values;
 }
 
 /* Reads the catalog as a transaction would that commits at this place in the WAL. */

@@ -17,6 +17,11 @@
 #include "tables.h"
 #include "turns.h"
 
+/* The agent ends the session of a second applier after its present call, which lasts no longer. */
+#define STAND_IN_MS 1000
+
+static int64 stands_in_until = 0;
+
 static void
 set_for_now(const char *setting, const char *value)
 {
@@ -47,13 +52,14 @@ take_turn(void)
 	if (excludes_large_batches())
 		return take_union_lock(queue_id("applied"), 0, ExclusiveLock, false) ? TURN_ALONE : TURN_REFUSED;
 	await_turn();
+	stands_in_until = monotonic_ms() + STAND_IN_MS;
 	return excludes_large_batches() ? TURN_ALONE : TURN_BESIDE;
 }
 
 bool
 claim_large_batch(void)
 {
-	return take_union_lock(queue_id("batch"), 0, ExclusiveLock, false);
+	return monotonic_ms() >= stands_in_until && take_union_lock(queue_id("batch"), 0, ExclusiveLock, false);
 }
 
 void

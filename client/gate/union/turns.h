@@ -16,7 +16,7 @@ typedef enum Turn
 /* It lasts until the transaction ends. */
 extern Turn take_turn(void);
 
-/* After TURN_ALONE.  Returns false if another session is waiting to exclude all appliers. */
+/* After TURN_ALONE.  Returns false for a second applier, and while a session waits to exclude all appliers. */
 extern bool claim_large_batch(void);
 
 /* Between two parts of that batch.  A waiting applier gets one transaction. */

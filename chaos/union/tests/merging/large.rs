@@ -83,7 +83,8 @@ async fn other_batches_go_on_beside_a_large_one_until_one_meets_its_rows() {
 async fn a_link_buffers_only_the_journal_whatever_file_that_has() {
     const SLOT: &str = "regent_link_1_1_to_2_1";
     const ORDINARY_WORK: &str = "insert into local select id, repeat('x', 1000) from generate_series(1, 5000) id on conflict (id) do update set body = 'y';
-        savepoint s; update local set body = repeat('z', 1000); release s; delete from local where id % 2 = 0";
+        savepoint s; update local set body = repeat('z', 1000); release s; delete from local where id % 2 = 0;
+        truncate local; insert into local select 1, string_agg(md5(n::text), '') from generate_series(1, 50000) n on conflict do nothing";
     let Some(server) = Server::start().await else { return };
     let mut regions = Regions::new(&server, None).await;
     for region in ALL {
@@ -100,11 +101,12 @@ async fn a_link_buffers_only_the_journal_whatever_file_that_has() {
          with (create_slot = false, slot_name = {SLOT}, copy_data = false, binary = true)",
         sender.name
     );
+    answer(&receiver.worker, &format!("alter database {} set client_encoding = latin1", receiver.name)).await;
     assert_eq!(answer(&receiver.worker, &subscribe).await, "");
     for (round, rewrite) in (1..).zip([
         "select",
         "vacuum full regent.journal",
-        "begin; truncate regent.journal",
+        "truncate regent.journal",
         "vacuum full public.local",
     ]) {
         // Such a value is too large for the row of the journal.
@@ -112,7 +114,7 @@ async fn a_link_buffers_only_the_journal_whatever_file_that_has() {
             "insert into item (body) select string_agg(md5(n::text), '') from generate_series(1, 500) n";
         assert_eq!(regions.sql(1, &format!("begin; {ORDINARY_WORK}; {write}; commit")).await, "");
         assert_eq!(answer(sender.agent.client(), rewrite).await, "");
-        assert_eq!(answer(sender.agent.client(), "select regent.seal(); commit").await, "t");
+        assert_eq!(answer(sender.agent.client(), "select regent.seal()").await, "t");
         until("the row arrives", async || {
             receiver.agent.apply_batches().await.unwrap();
             regions.sql(2, "select count(*) from item where length(body) = 16000").await == round.to_string()
@@ -127,4 +129,13 @@ async fn a_link_buffers_only_the_journal_whatever_file_that_has() {
         }
     }
     assert_eq!(regions.sql(1, "select count(packed) from regent.journal").await, "2");
+
+    answer(&sender.worker, "update regent.sent set unpacks = false").await;
+    regions.sql(1, "insert into item (body) values ('Müller'); select regent.seal()").await;
+    until("a part arrives as text", async || {
+        receiver.agent.apply_batches().await.unwrap();
+        regions.sql(2, "select count(*) from item").await == "5"
+    })
+    .await;
+    assert_eq!(regions.sql(2, "select body from item order by length(body) limit 1").await, "Müller");
 }

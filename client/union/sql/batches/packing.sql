@@ -36,6 +36,8 @@ create or replace function regent.enter_fourth_format() returns void language pl
 declare
     statement text;
 begin
+    -- Before PostgreSQL 15.13, an open writer could make a link keep the former list of columns.
+    perform regent.lock_briefly('regent.journal');
     update regent.membership set format = 4, readable_format = greatest(readable_format, 4);
     for statement in
         select format('alter publication %I set %s', pubname, regent.link_contents(region))

@@ -130,11 +130,13 @@ impl Links<'_> {
         conninfo: &str,
     ) -> Result<(), Error> {
         let name = subscription(from);
+        // An earlier gate would let the worker convert texts twice.
+        let is_binary = self.0.membership().await?.is_some_and(|membership| membership.format >= 4);
         // Without its publication, PostgreSQL only warns, and the subscription would ignore all rows.
         let statements = format!(
             "begin; set local statement_timeout = '10s';
              create subscription {name} connection {} publication {}
-               with (create_slot = false, slot_name = {}, copy_data = false, streaming = off, binary = true)",
+               with (create_slot = false, slot_name = {}, copy_data = false, streaming = off, binary = {is_binary})",
             literal(conninfo),
             Database::publication(to),
             literal(slot),
