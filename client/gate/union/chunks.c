@@ -21,8 +21,8 @@
 #include "json.h"
 #include "packing.h"
 
-/* Of all unwritten states.  Larger chunks compress no better. */
-#define MOST_BYTES ((Size) 256 * 1024)
+/* Of all unwritten states.  After a larger chunk, malloc() would give its memory back, and fault it in again. */
+#define MOST_BYTES ((Size) 32 * 1024)
 
 /* The first revision of the schema that reads chunks. */
 #define REVISION_WITH_CHUNKS 8
