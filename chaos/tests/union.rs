@@ -13,6 +13,8 @@ mod commands;
 mod django;
 #[path = "union/durability.rs"]
 mod durability;
+#[path = "union/large.rs"]
+mod large;
 #[path = "union/members.rs"]
 mod members;
 #[path = "union/proxy.rs"]
@@ -64,6 +66,11 @@ mod on_stage {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_repair_that_leaves_a_difference_fails() {
         run(without_failover(), crate::commands::partial_repair).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn two_regions_exchange_writes_while_they_apply_a_large_transaction_of_the_third() {
+        run(without_failover(), crate::large::beside_large_transaction).await;
     }
 
     #[test]

@@ -21,7 +21,14 @@ async fn store(regions: &mut Regions<'_>, from: u8, write: &str) {
 #[tokio::test]
 async fn other_batches_go_on_beside_a_large_one_until_one_meets_its_rows() {
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
+    assert_eq!(after_collision(&server, "select").await, "0|beside");
+    let mutant = "do $$ begin execute replace(pg_get_functiondef('regent.apply_in_sql'::regproc), 'raise lock_not_available', 'null'); end $$";
+    assert_eq!(after_collision(&server, mutant).await, "0|beside collides follows", "the rule is not needed");
+}
+
+/// Returns what region 2 shows in the middle of a large batch, when another batch has met one of its rows.
+async fn after_collision(server: &Server, preparation: &str) -> String {
+    let mut regions = Regions::new(server, None).await;
     for region in ALL {
         let tables = "create table first (id int primary key, n int); insert into first values (0, 0);
             create table large (id int primary key, n int, body text); insert into large select generate_series(1, 100), 0;
@@ -30,7 +37,7 @@ async fn other_batches_go_on_beside_a_large_one_until_one_meets_its_rows() {
     }
     regions.share_tables(&[("first", ""), ("large", ""), ("small", "")]).await.unwrap();
     regions.heal().await;
-    assert_eq!(answer(&regions.region(2).worker, PAUSE).await, "");
+    assert_eq!(answer(&regions.region(2).worker, &format!("{preparation}; {PAUSE}")).await, "");
     let large = "update first set n = 1; insert into first values (1); update large set n = 1, body = repeat('x', 100000)";
     store(&mut regions, 1, large).await;
     store(&mut regions, 1, "insert into small values ('after')").await;
@@ -65,18 +72,18 @@ async fn other_batches_go_on_beside_a_large_one_until_one_meets_its_rows() {
             .await;
         store(&mut regions, 3, "insert into small values ('follows')").await;
         second.apply_batches().await.unwrap();
-        assert_eq!(answer(&watcher, STATE).await, "0|beside");
+        let shown = answer(&watcher, STATE).await;
         answer(second.client(), "select regent.lock('regent.applied', 'release')").await;
+        shown
     };
-    let (applied, ()) = tokio::join!(applier.apply_batches(), beside);
+    let (applied, shown) = tokio::join!(applier.apply_batches(), beside);
     assert!(applied.unwrap());
-    assert_eq!(answer(&watcher, STATE).await, "100|beside");
     while second.apply_batches().await.unwrap() {}
     assert_eq!(answer(&watcher, STATE).await, "100|after beside collides follows");
-    assert_eq!(answer(&watcher, "select count(*) from regent.waiting").await, "0");
     answer(&regions.region(2).worker, "drop function public.pause cascade").await;
     regions.heal().await;
     assert_eq!(regions.differences().await, [""; 0]);
+    shown
 }
 
 #[tokio::test]

@@ -109,7 +109,8 @@ begin
     while exists (select from regent.outbox where transaction = any (unsealed)) loop
         if clock_timestamp() >= deadline then
             raise exception 'the latest writes have not been sent within %', timeout
-                using errcode = 'object_not_in_prerequisite_state', hint = 'They are committed. Check that regent-agent runs on the primary.';
+                using errcode = 'object_not_in_prerequisite_state',
+                hint = 'They are committed. After a large transaction, pass a longer timeout. Otherwise check that regent-agent runs on the primary.';
         end if;
         perform pg_sleep(0.002);
     end loop;

@@ -114,7 +114,7 @@ begin
 end $$;
 
 -- Lets autovacuum truncate the queues whose files are larger than `most`. That holds writers up for a moment, so it is
--- not worth it for the room that ordinary work needs again.
+-- not worth it for the room that ordinary work needs again. Their TOAST tables are always truncated.
 create or replace function regent.shrink_queues(most bigint) returns void language plpgsql as $$
 declare
     queue regclass;
