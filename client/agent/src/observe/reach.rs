@@ -102,14 +102,17 @@ async fn obstacle(address: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     #[tokio::test]
     async fn an_address_without_a_server_is_named() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         assert_eq!(obstacle(&address).await, None);
-        drop(listener);
+        // A closed listener may live on in a child that another test is starting.
+        let silent = TcpSocket::new_v4().unwrap();
+        silent.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = silent.local_addr().unwrap().to_string();
         assert!(obstacle(&address).await.is_some_and(|why| why.starts_with(&address)));
     }
 }

@@ -40,6 +40,7 @@ impl Session {
         copy.admit();
         copy.forward(admission).ok()?;
         let is_whole = copy.flights.len() == 1
+            && !copy.handover.is_flushed
             && copy.flights.iter().all(|exchange| exchange.is_complete() && exchange.copy.is_some());
         (is_whole && copy.to_server.len() <= LONGEST_PARKED).then_some(copy)
     }

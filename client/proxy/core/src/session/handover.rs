@@ -93,7 +93,7 @@ pub(super) enum Stage {
 pub(super) struct Handover {
     pub stage: Stage,
     /// The proxy has asked for its answer with a `Flush`.
-    is_flushed: bool,
+    pub is_flushed: bool,
     /// The gate keeps `currval()` while this stays the same. It changes with the connection, so no old value returns.
     client: Client,
     /// Replaced together with `client`.
