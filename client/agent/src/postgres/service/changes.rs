@@ -20,8 +20,7 @@ const LINKER_CACHE: &str = "/etc/ld.so.cache";
 const CATALOG_VERSION: &str = "
 select concat(
   (select sum(hashtext(concat(xmin, ctid))) from (select xmin, ctid from pg_database
-    union all select xmin, ctid from pg_db_role_setting union all select xmin, ctid from pg_proc where probin <> ''
-    union all select xmin, ctid from pg_collation) as versions),
+    union all select xmin, ctid from pg_db_role_setting union all select xmin, ctid from pg_proc where probin <> '') as versions),
   array(select (line_number, error) from pg_hba_file_rules where error is not null),
   (select sum(hashtext(file)) from pg_config, pg_ls_dir(setting || '/extension', true, false) file
     where name = 'SHAREDIR'))
