@@ -64,14 +64,14 @@ async fn after_collision(server: &Server, preparation: &str) -> String {
         assert_eq!(tokio::join!(turn, resume).0, "t");
 
         store(&mut regions, 3, "insert into small values ('beside')").await;
-        second.apply_batches().await.unwrap();
+        while second.apply_batches().await.unwrap() {}
         assert_eq!(answer(&watcher, STATE).await, "0|beside");
         assert_eq!(answer(&watcher, "select regent.lock_applier('try')").await, "f");
 
         store(&mut regions, 3, "insert into small values ('collides'); update first set n = 3 where id = 0")
             .await;
         store(&mut regions, 3, "insert into small values ('follows')").await;
-        second.apply_batches().await.unwrap();
+        while second.apply_batches().await.unwrap() {}
         let shown = answer(&watcher, STATE).await;
         answer(second.client(), "select regent.lock('regent.applied', 'release')").await;
         shown
