@@ -8,6 +8,8 @@
  */
 #include "postgres.h"
 
+#include <limits.h>
+
 #include "access/table.h"
 #include "access/xact.h"
 #include "commands/sequence.h"
@@ -16,7 +18,6 @@
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
-#include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
 #include "context.h"
@@ -24,10 +25,14 @@
 #include "join.h"
 #include "joining.h"
 #include "tables.h"
+#include "turns.h"
 
 /* As in regent.join_all. */
 #define LOCK_TIMEOUT_MS "5"
 #define SLICE_STATES 50
+/* Bounds of Guessing.after.  Each wrong guess costs an attempt, and makes the session more careful. */
+#define FEWEST_NEW_KEYS 2
+#define MOST_NEW_KEYS 4096
 #define ROW_PRIVILEGES (ACL_SELECT | ACL_INSERT | ACL_UPDATE | ACL_DELETE)
 
 typedef struct Part
@@ -38,6 +43,8 @@ typedef struct Part
 	int			end;
 	Layout	   *layout;
 	Relation	table;
+	const char *obstacle;		/* why the slice is left to the SQL, or NULL */
+	Guessing	guessing;
 	JsonbValue *waiting;		/* the states that are left to regent.apply_in_sql */
 	int			waiting_count;
 } Part;
@@ -115,6 +122,7 @@ join_each(PG_FUNCTION_ARGS)
 	Invariant(part->layout->applies_as_owner ? GetUserId() == part->table->rd_rel->relowner && InSecurityRestrictedOperation() : superuser());
 	name_row_in_errors(&row, part->table_number, NULL);
 	make_readers(target);
+	target->guessing = &part->guessing;
 	for (int place = part->first; place < part->end; place++)
 	{
 		JsonbValue *state;
@@ -162,24 +170,24 @@ join_with_rights(Part *part)
 	SetUserIdAndSecContext(caller, context);
 }
 
-static const char *
-join_part(Part *part)
+static void
+join_part(void *argument)
 {
+	Part	   *part = argument;
 	int			level = use_safe_path();
-	const char *obstacle = "table has no current layout";
 
+	part->obstacle = "table has no current layout";
 	set_config_option("lock_timeout", LOCK_TIMEOUT_MS, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	part->layout = layout_of_number(part->table_number, RowExclusiveLock);
 	if (part->layout)
 	{
 		part->table = table_open(part->layout->table, NoLock);
-		obstacle = obstacle_of(part);
-		if (!obstacle)
+		part->obstacle = obstacle_of(part);
+		if (!part->obstacle)
 			join_with_rights(part);
 		table_close(part->table, NoLock);
 	}
 	AtEOXact_GUC(false, level);
-	return obstacle;
 }
 
 static const char *
@@ -194,37 +202,39 @@ reason_of(int code)
 static const char *
 try_part(Part *part, bool *has_failed)
 {
-	MemoryContext memory = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
-	const char *volatile obstacle = NULL;
-	ErrorData  *volatile error = NULL;
+	ErrorData  *error = error_of_attempt(join_part, part);
 
-	BeginInternalSubTransaction(NULL);
-	MemoryContextSwitchTo(memory);
-	PG_TRY();
-	{
-		obstacle = join_part(part);
-		ReleaseCurrentSubTransaction();
-	}
-	PG_CATCH();
-	{
-		MemoryContextSwitchTo(memory);
-		error = CopyErrorData();
-		FlushErrorState();
-		RollbackAndReleaseCurrentSubTransaction();
-	}
-	PG_END_TRY();
-	MemoryContextSwitchTo(memory);
-	CurrentResourceOwner = owner;
 	/* A failed attempt leaves its executor behind. */
-	MemoryContextDeleteChildren(memory);
+	MemoryContextDeleteChildren(CurrentMemoryContext);
 	*has_failed = error != NULL;
 	if (!error)
-		return obstacle;
+		return part->obstacle;
 	if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
 		ReThrowError(error);
 	elog(DEBUG1, "states of table %d are joined in SQL: %s", part->table_number, error->message);
 	return reason_of(error->sqlerrcode);
+}
+
+/* The same, but an error after a guess says nothing about the states. */
+static const char *
+try_guessing(Part *part, bool *has_failed)
+{
+	static int	new_keys = FEWEST_NEW_KEYS;
+	int			waiting_count = part->waiting_count;
+	const char *obstacle;
+
+	part->guessing = (Guessing) {.after = new_keys};
+	obstacle = try_part(part, has_failed);
+	if (!*has_failed || !part->guessing.has_guessed)
+	{
+		new_keys = Max(FEWEST_NEW_KEYS, new_keys - 1 - new_keys / 16);
+		return obstacle;
+	}
+	new_keys = Min(MOST_NEW_KEYS, new_keys * 8);
+	part->guessing = (Guessing) {.after = INT_MAX};
+	part->waiting_count = waiting_count;
+	part->layout = NULL;
+	return try_part(part, has_failed);
 }
 
 static void
@@ -237,7 +247,7 @@ join_slice(Part *part, int first, int end)
 	part->first = first;
 	part->end = end;
 	part->layout = NULL;
-	obstacle = try_part(part, &has_failed);
+	obstacle = try_guessing(part, &has_failed);
 	if (!obstacle)
 		return;
 	part->waiting_count = waiting_count;

@@ -435,6 +435,23 @@ join_present_row(RowJoin *join)
 	return store_join(join);
 }
 
+/* An insert that nothing has followed.  For such a state, join_new_row() writes both the shadow and the row. */
+static bool
+is_bare_insert(RowJoin *join)
+{
+	JsonbIterator *vector = JsonbIteratorInit(&join->theirs.vector->root);
+	JsonbIteratorToken token;
+	JsonbValue	events;
+
+	while ((token = JsonbIteratorNext(&vector, &events, true)) != WJB_DONE)
+		if (token == WJB_VALUE && state_integer(&events) != 1)
+			return false;
+	for (int place = 0; place < join->layout->stamp_count; place++)
+		if (join->theirs.stamps[place] == NO_STAMP)
+			return false;
+	return JB_ROOT_COUNT(join->theirs.vector) == 1 && !join->theirs.deleted && !state_field(join->state, PARTIAL_KEY);
+}
+
 /* First the row and then its shadow, as in local writes. */
 static void
 find_row(RowJoin *join)
@@ -448,12 +465,19 @@ find_row(RowJoin *join)
 		expect_of_state(state_field(join->texts, join->layout->columns[place].name) && !incoming_value(join, place).isnull);
 		key[place] = join->incoming[place].value;
 	}
+	if (target->new_count >= target->guessing->after && is_bare_insert(join))
+	{
+		target->guessing->has_guessed = true;
+		expect_no_row(target, key);
+		return;
+	}
 	join->present = lock_row(target, key);
 	join->has_shadow = find_by_key(target->shadows, join->layout->shadow_key, key, target->shadow);
 	if (join->has_shadow)
 		read_shadow(join, target->shadow);
 	else if (join->present)
 		assume_first_shadow(join);
+	target->new_count = join->present || join->has_shadow ? 0 : target->new_count + 1;
 }
 
 /* As regent.filled, but the stored values are neither read nor written again.  Returns false if the row lacks one. */

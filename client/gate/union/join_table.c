@@ -9,7 +9,9 @@
 #include "access/table.h"
 #include "access/tableam.h"
 #include "access/xact.h"
+#include "catalog/pg_type.h"
 #include "commands/trigger.h"
+#include "common/string.h"
 #include "executor/execPartition.h"
 #include "nodes/makefuncs.h"
 #include "parser/parse_relation.h"
@@ -26,6 +28,10 @@
 
 /* regent.make_key_checks writes this before a JSON array of column names. */
 #define WATCHES "\n    -- watches "
+/* It ends so if the table has no foreign key, and then watches only columns with a sequence. */
+#define WITHOUT_KEYS "return null; end if;\n    return null;\nend"
+/* regent.stripe_width */
+#define STRIPE_WIDTH 65536
 
 /* The table, or one of its partitions. */
 typedef struct Leaf
@@ -37,6 +43,7 @@ typedef struct Leaf
 	TupleTableSlot *written;
 	bool		has_expressions;
 	bool		always_fires;
+	bool		checks_keys;
 	List	   *watched;		/* otherwise, the columns whose change needs the triggers */
 } Leaf;
 
@@ -95,6 +102,7 @@ watch_columns(Leaf *leaf, Oid function)
 
 	if (!line)
 		return false;
+	leaf->checks_keys |= !pg_str_endswith(line, WITHOUT_KEYS);
 	line += strlen(WATCHES);
 	names = &DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(pnstrdup(line, strcspn(line, "\n")))))->root;
 	for (int place = 0; place < JsonContainerSize(names); place++)
@@ -249,17 +257,28 @@ partition_of(Target *target, Datum *key)
 	return open_leaf(target, result);
 }
 
-Row
-lock_row(Target *target, Datum *key)
+void
+expect_no_row(Target *target, Datum *key)
 {
 	Writing    *writing = target->writing;
-	Leaf	   *leaf = writing->routing ? partition_of(target, key) : writing->leaf;
-	Row			row;
 
 	/* Each filled slot pins a buffer. */
 	if (writing->leaf)
 		ExecClearTuple(writing->leaf->found);
-	writing->leaf = leaf;
+	if (writing->routing)
+		writing->leaf = partition_of(target, key);
+	writing->has_row = false;
+}
+
+Row
+lock_row(Target *target, Datum *key)
+{
+	Writing    *writing = target->writing;
+	Leaf	   *leaf;
+	Row			row;
+
+	expect_no_row(target, key);
+	leaf = writing->leaf;
 	writing->has_row = lock_by_key(leaf->result->ri_RelationDesc, leaf->key, key, LockTupleNoKeyExclusive, leaf->found);
 	if (!writing->has_row)
 		return NULL;
@@ -288,6 +307,29 @@ changes_watched_column(Leaf *leaf)
 	return false;
 }
 
+/* Whether regent.number_checks could find a number of this region, however its sequence counts. */
+static bool
+may_have_own_number(Leaf *leaf)
+{
+	ListCell   *cell;
+
+	foreach(cell, leaf->watched)
+	{
+		Oid			type = TupleDescAttr(leaf->written->tts_tupleDescriptor, lfirst_int(cell))->atttypid;
+		Datum		value = leaf->written->tts_values[lfirst_int(cell)];
+		int64		number;
+
+		if (leaf->written->tts_isnull[lfirst_int(cell)])
+			continue;
+		if (type != INT8OID && type != INT4OID)
+			return true;
+		number = type == INT8OID ? DatumGetInt64(value) : DatumGetInt32(value);
+		if (number <= 0 || number % KEY_STEP == leaf->layout->region || number / STRIPE_WIDTH % KEY_STEP == leaf->layout->region)
+			return true;
+	}
+	return false;
+}
+
 void
 change_row(Target *target, Row row)
 {
@@ -304,7 +346,7 @@ change_row(Target *target, Row row)
 	}
 	if (triggers && !leaf->always_fires)
 		triggers->trig_insert_after_row = triggers->trig_update_after_row = triggers->trig_delete_after_row =
-			is_update ? changes_watched_column(leaf) : leaf->watched != NIL;
+			(is_update ? changes_watched_column(leaf) : leaf->watched != NIL) && (leaf->checks_keys || may_have_own_number(leaf));
 	if (is_update)
 		ExecSimpleRelationUpdate(leaf->result, target->executor, NULL, leaf->found, leaf->written);
 	else if (row)

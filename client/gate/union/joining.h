@@ -39,7 +39,16 @@ typedef struct Target
 	FmgrInfo	find_parents;
 	int			joined_count;
 	int			concurrent_count;
+	int			new_count;		/* of the latest states, those in a row whose key was unknown */
+	struct Guessing *guessing;
 } Target;
+
+/* After some new keys, the next is inserted without a lookup.  If it does exist, a unique index raises an error. */
+typedef struct Guessing
+{
+	int			after;			/* so many new keys */
+	bool		has_guessed;
+} Guessing;
 
 /* What states and shadows have in common. */
 typedef struct History
@@ -117,6 +126,7 @@ extern ResultRelInfo *open_result(EState *executor, Relation relation, Index pla
 
 /* Returns NULL if there is no such row.  change_row() then writes the row of that key, or deletes it for NULL. */
 extern Row	lock_row(Target *target, Datum *key);
+extern void expect_no_row(Target *target, Datum *key);
 extern void change_row(Target *target, Row row);
 
 #pragma GCC visibility pop

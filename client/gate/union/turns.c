@@ -69,8 +69,8 @@ pass_turn(void)
 	await_turn();
 }
 
-bool
-work_unless_locked(void (*work) (void *argument), void *argument)
+ErrorData *
+error_of_attempt(void (*work) (void *argument), void *argument)
 {
 	MemoryContext memory = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
@@ -80,13 +80,7 @@ work_unless_locked(void (*work) (void *argument), void *argument)
 	MemoryContextSwitchTo(memory);
 	PG_TRY();
 	{
-		int			level = NewGUCNestLevel();
-
-		set_for_now("lock_timeout", "20ms");
-		PushActiveSnapshot(GetTransactionSnapshot());
 		work(argument);
-		PopActiveSnapshot();
-		AtEOXact_GUC(true, level);
 		ReleaseCurrentSubTransaction();
 	}
 	PG_CATCH();
@@ -99,6 +93,33 @@ work_unless_locked(void (*work) (void *argument), void *argument)
 	PG_END_TRY();
 	MemoryContextSwitchTo(memory);
 	CurrentResourceOwner = owner;
+	return error;
+}
+
+typedef struct Work
+{
+	void		(*function) (void *argument);
+	void	   *argument;
+} Work;
+
+static void
+work_impatiently(void *argument)
+{
+	Work	   *work = argument;
+	int			level = NewGUCNestLevel();
+
+	set_for_now("lock_timeout", "20ms");
+	PushActiveSnapshot(GetTransactionSnapshot());
+	work->function(work->argument);
+	PopActiveSnapshot();
+	AtEOXact_GUC(true, level);
+}
+
+bool
+work_unless_locked(void (*work) (void *argument), void *argument)
+{
+	ErrorData  *error = error_of_attempt(work_impatiently, &(Work) {work, argument});
+
 	if (error && error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE && error->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED)
 		ReThrowError(error);
 	return !error;

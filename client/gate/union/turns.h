@@ -22,6 +22,9 @@ extern bool claim_large_batch(void);
 /* Between two parts of that batch.  A waiting applier gets one transaction. */
 extern void pass_turn(void);
 
+/* Works in a subtransaction.  Returns NULL, or the error after which that was rolled back. */
+extern ErrorData *error_of_attempt(void (*work) (void *argument), void *argument);
+
 /* For TURN_BESIDE.  Returns false, without any change, if the work meets a lock. */
 extern bool work_unless_locked(void (*work) (void *argument), void *argument);
 

@@ -7,6 +7,8 @@
  */
 #include "postgres.h"
 
+#include <malloc.h>
+
 #include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
@@ -43,6 +45,9 @@
 /* As in regent.is_recent and regent.exchange. */
 #define RECENT_MS 1500
 #define ACKNOWLEDGE_MS 900
+
+/* Of freed memory, a loop keeps this much. */
+#define KEPT_BYTES (16 * 1024 * 1024)
 
 /* The times are those of monotonic_ms(). */
 typedef struct Loop
@@ -291,6 +296,16 @@ sleep_until(int64 end)
 	}
 }
 
+/* Otherwise glibc returns the memory of each large batch, and faulting it in again is half of the sealer's work. */
+static void
+keep_freed_memory(void)
+{
+#ifdef __GLIBC__
+	mallopt(M_MMAP_THRESHOLD, KEPT_BYTES);
+	mallopt(M_TRIM_THRESHOLD, KEPT_BYTES);
+#endif
+}
+
 static void
 run_loop(Bell bell, void (*turn) (Loop *loop))
 {
@@ -298,6 +313,7 @@ run_loop(Bell bell, void (*turn) (Loop *loop))
 	Loop		loop = {.is_first_turn = true};
 	uint32		rings = 0;
 
+	keep_freed_memory();
 	SPI_connect_ext(SPI_OPT_NONATOMIC);
 	for (int64 now = monotonic_ms(); now < end && can_move_batches(); now = monotonic_ms())
 	{
