@@ -28,7 +28,7 @@ def start_control_plane() -> None:
     subprocess.Popen(
         "kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir . --bind-address 127.0.0.1"
         " --advertise-address 192.0.2.1 --token-auth-file tokens --service-account-issuer test"
-        " --disable-admission-plugins TaintNodesByCondition"
+        " --disable-admission-plugins TaintNodesByCondition --authorization-mode RBAC"
         " --service-account-key-file accounts.key --service-account-signing-key-file accounts.key >api.log 2>&1",
         shell=True,
     )
@@ -40,7 +40,7 @@ def start_control_plane() -> None:
     """)
     until("the API server is ready", lambda: shell("kubectl get --raw /readyz"))
     options = "--kubeconfig kubeconfig --leader-elect=false --secure-port 0 --kube-api-qps 500"
-    controllers = "statefulset,persistentvolume-binder,endpointslice,disruption"
+    controllers = "statefulset,persistentvolume-binder,endpointslice,disruption,garbagecollector"
     subprocess.Popen(f"kube-controller-manager {options} --controllers {controllers} >controllers.log 2>&1", shell=True)
     subprocess.Popen(f"kube-scheduler {options} >scheduler.log 2>&1", shell=True)
 
@@ -173,4 +173,5 @@ def test() -> None:
         upgrade(sys.argv[1])
 
 
-isolated(test)
+if __name__ == "__main__":
+    isolated(test)

@@ -46,8 +46,8 @@ def shell(script: str) -> str:
     return run("bash", "-euo", "pipefail", "-c", script)
 
 
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
+def until(what: str, condition: Callable[[], object], seconds: float = 60) -> None:
+    deadline = time.monotonic() + seconds
     reason = ""
     while time.monotonic() < deadline:
         try:
@@ -86,9 +86,9 @@ def commands(page: str, heading: str) -> list[str]:
     return re.findall(r"[^\n]*<<'EOF'\n.*?\nEOF|(?:[^\n]*\\\n)*[^\n]+", script, re.DOTALL)
 
 
-def promotions(admin: Shell) -> list[str]:
+def promotions(admin: Shell, group: str = "orders") -> list[str]:
     """The reason for each new primary, the oldest first."""
-    changes = sorted(json.loads(admin("regent history orders -o json")), key=lambda change: change["epoch"])
+    changes = sorted(json.loads(admin(f"regent history {group} -o json")), key=lambda change: change["epoch"])
     return [change["reason"] for change in changes if change["epoch"] == change["primary_since_epoch"]]
 
 

@@ -1,102 +1,97 @@
-"""Runs the chart's pods from the image. systemd-nspawn takes the place of the kubelet, and /etc/hosts that of Services."""
+"""Runs the Helm chart under a real kubelet, with the commands of docs/containers.md."""
 
-import http.client
 import json
-import os
-import shlex
+import threading
+import tomllib
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
-from machines import ROOT, Machine, connect, overlay, run, shell, until
+from labs import IMAGE, LAB, Lab, is_ready
+from machines import ROOT, commands, expect, promotions, until
+from writer import Writer
 
-HELM = ROOT / "deploy/helm"
-
-
-def render(values: object) -> list[Any]:
-    manifests = run("helm", "template", HELM / "regent", "--set=image=localhost/regent", "-f-", stdin=json.dumps(values))
-    # The label only makes kubectl convert YAML without a server.
-    lines = run("kubectl", "label", "--local", "-f-", "test=pods", '-o=jsonpath={@}{"\\n"}', stdin=manifests)
-    return [json.loads(line) for line in lines.splitlines()]
-
-
-def own(path: Path, group: int, mode: int) -> None:
-    """With fsGroup, root owns a volume, the group gives access, and directories are setgid."""
-    os.chown(path, 0, group)
-    path.chmod(mode | 0o2000 if path.is_dir() else mode)
+CACHE = "192.0.2.254"
+EDGE = f"""
+dns = {{ zone = "geo.shop.example", name_servers = ["ns1.shop.example"], groups = ["orders"] }}
+purge = {{ database = "shop", tables = ["kept"], caches = [{{ kind = "varnish", url = "http://{CACHE}:6081/" }}] }}
+hosts = [
+    {{ name = "dns-b", address = "dns-b", region = "b", run = ["dns"] }},
+    {{ name = "purge-b", address = "purge-b", region = "b", run = ["purge"] }},
+"""
+OWN = "app.kubernetes.io/instance=shop"
 
 
-def project(files: Path, volume: Path, group: int, mode: int) -> None:
-    """The files of a Secret are behind two links."""
-    run("cp", "-r", files, volume / "..1")
-    own(volume / "..1", group, 0o755)
-    (volume / "..data").symlink_to("..1")
-    for file in (volume / "..1").iterdir():
-        own(file, group, mode)
-        (volume / file.name).symlink_to(f"..data/{file.name}")
+class Cache(BaseHTTPRequestHandler):
+    def do_PURGE(self) -> None:
+        self.send_response_only(200)
+        self.send_header("Regent-Purged", "0")
+        self.end_headers()
 
 
-class Pod:
-    def __init__(self, stateful_set: Any, address: str, image: Path, environment: list[str], secrets: Path) -> None:
-        template = stateful_set["spec"]["template"]
-        self.name = stateful_set["metadata"]["name"] + "-0"
-        self.address = address
-        self.labels = template["metadata"]["labels"]
-        self.container = template["spec"]["containers"][0]
-        self.environment = environment + [f"{entry['name']}={entry['value']}" for entry in self.container.get("env", [])]
-        self.root = overlay(image, self.name)
-        security = template["spec"]["securityContext"]
-        self.user = str(security["runAsUser"])
-        connect(self.name, address)
-        for setting in security.get("sysctls", []):
-            run("ip", "netns", "exec", self.name, "sysctl", f"{setting['name']}={setting['value']}")
-        for volume in template["spec"]["volumes"] + [claim["metadata"] for claim in stateful_set["spec"]["volumeClaimTemplates"]]:
-            path = Path(self.name, volume["name"])
-            path.mkdir()
-            if volume.get("emptyDir", {}).get("medium") == "Memory":
-                run("mount", "-t", "tmpfs", "tmpfs", path)
-            own(path, security["fsGroup"], 0o777 if "emptyDir" in volume else 0o775)
-            if secret := volume.get("secret"):
-                project(secrets / secret["secretName"] / "etc", path, security["fsGroup"], secret["defaultMode"])
-
-    def start(self) -> None:
-        options = ["--read-only", "--console=pipe", "--no-new-privileges=yes", f"--user={self.user}"]
-        options += [f"--setenv={variable}" for variable in self.environment]
-        for mount in self.container["volumeMounts"]:
-            (self.root / mount["mountPath"].lstrip("/")).mkdir(exist_ok=True)
-            source = Path(self.name, mount["name"]).absolute()
-            options.append(f"--bind{'-ro' if mount.get('readOnly') else ''}={source}:{mount['mountPath']}")
-        self.machine = Machine(self.name, self.root, *options, *self.container["command"])
-        until(f"{self.name} runs", self.machine.first_process)
-
-    def kill(self) -> None:
-        run("kill", "-KILL", self.machine.first_process())
-        self.machine.process.wait(60)
-
-    def execute(self, command: str) -> str:
-        enter = ["nsenter", "--all", "-t", self.machine.first_process(), "-S", self.user, "-G", self.user]
-        return shell(f"{shlex.join([*enter, 'env', '-i', *self.environment])} {command}")
-
-    def is_ready(self) -> bool:
-        probe = self.container["readinessProbe"].get("httpGet") or self.container["readinessProbe"]["tcpSocket"]
-        port = next(port["containerPort"] for port in self.container["ports"] if port["name"] == probe["port"])
-        connection = http.client.HTTPConnection(self.address, port, timeout=1)
-        try:
-            connection.connect()
-            if "path" not in probe:
-                return True
-            connection.request("GET", probe["path"])
-            return connection.getresponse().status == 200
-        except OSError:
-            return False
-        finally:
-            connection.close()
+def write_files() -> None:
+    """The chart's hosts, a name server and a purger. The default requests exceed a small machine."""
+    cluster = (ROOT / "deploy/helm/cluster.toml").read_text().replace("hosts = [\n", EDGE)
+    Path("cluster.toml").write_text(cluster)
+    programs = {host["name"]: host.get("run", ["node"])[0].replace("postgres", "agent") for host in tomllib.loads(cluster)["hosts"]}
+    small = {program: {"resources": {"requests": {"cpu": "50m"}}} for program in programs.values()}
+    hosts = [{"name": name, "program": program} for name, program in programs.items()]
+    Path("values.yaml").write_text(json.dumps({"hosts": hosts, **small}))
 
 
-def hosts_file(objects: list[Any], pods: list[Pod]) -> str:
-    """Each Service's names lead to all pods that it selects."""
-    return "".join(
-        f"{pod.address} {service['metadata']['name']} {service['metadata']['name']}.shop.svc\n"
-        for service in objects
-        for pod in pods
-        if service["kind"] == "Service" and service["spec"]["selector"].items() <= pod.labels.items()
-    )
+def chart(lab: Lab) -> None:
+    threading.Thread(target=ThreadingHTTPServer((CACHE, 6081), Cache).serve_forever, daemon=True).start()
+    write_files()
+    manual = "\n".join(commands("containers.md", "Helm chart"))
+    manual = manual.replace("IMAGE", IMAGE).replace("deploy/helm/cluster.toml", "cluster.toml")
+    install, rest = manual.split("while sleep 1", 1)
+    forward, rest = f"while sleep 1{rest}".split("\n", 1)
+    first_start, upgrade = rest.split("helm upgrade", 1)
+    login = "\n".join(first_start.splitlines()[:2])
+
+    def admin(command: str) -> str:
+        return lab.shell(f"{login}; {command}")
+
+    lab.shell(install)
+    lab.shell(f"({forward}) >forward.log 2>&1 &")
+    until("the pods run", lambda: {pod["status"]["phase"] for pod in lab.pods(OWN).values()} == {"Running"}, 120)
+    until("a node answers", lambda: admin("regent group list") is not None)
+    lab.shell(first_start)
+    password = Path("shop/pki/role.app.password").read_text().strip()
+
+    def psql(service: str, port: int) -> list[str]:
+        address = lab.get("service", service)["spec"]["clusterIP"]
+        url = f"postgresql://app:{password}@proxy.shop.svc:{port}/shop?sslmode=verify-full&sslrootcert=shop/pki/ca.pem"
+        return ["psql", f"{url}&hostaddr={address}"]
+
+    def query(service: str, port: int, sql: str) -> str:
+        program, url = psql(service, port)
+        return lab.shell(f"{program} '{url}' -Atc \"{sql}\"")
+
+    until("the shared name is verified", lambda: query("proxy", 6432, "CREATE TABLE kept (id int PRIMARY KEY)"))
+    lab.shell("kubectl exec -i db-a-0 -- psql -v ON_ERROR_STOP=1 <shop/purge.sql")
+    until("all pods are ready", lambda: all(map(is_ready, lab.pods(OWN).values())))
+    until("causal reads use a standby", lambda: query("proxy-b", 6433, "SELECT pg_is_in_recovery()") == "t")
+    lab.shell("kubectl exec db-b-0 -- psql -c 'SELECT pg_wal_replay_pause()'")
+    query("proxy-a", 6432, "INSERT INTO kept VALUES (1)")
+    expect("a causal read sees a write through another proxy", query("proxy-b", 6433, "TABLE kept"), "1")
+    lab.shell("kubectl exec db-b-0 -- psql -c 'SELECT pg_wal_replay_resume()'")
+    admin("regent group set orders --mode sync; regent status --wait 60s")
+
+    writer = Writer([str(LAB), "run", str(lab.directory), *psql("proxy-b", 6432)])
+    for pod in lab.get("pods", "db-a-0", "node-1-0", "proxy-a-0")["items"]:
+        container = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
+        lab.shell(f"ctr -n k8s.io tasks kill --all --signal KILL {container}")
+    writer.goes_on("without a machine")
+    until("its pods are back", lambda: all(map(is_ready, lab.pods(OWN).values())) and admin("regent status --wait 5s"), 120)
+
+    lab.tag("localhost/pause:1", "localhost/regent:bad")
+    stopped = f"helm upgrade{upgrade}".replace(IMAGE, "localhost/regent:bad").replace("--timeout 5m", "--timeout 15s")
+    admin(stopped)
+    expect("a broken image stops the upgrade", [name for name, pod in lab.pods(OWN).items() if not is_ready(pod)], ["node-1-0"])
+    count = len(promotions(admin))
+    before = {pod["metadata"]["uid"] for name, pod in lab.pods(OWN).items() if not name.startswith(("dns", "purge"))}
+    admin(f"helm upgrade{upgrade}")
+    expect("the upgrade has replaced all pods", before & {pod["metadata"]["uid"] for pod in lab.pods(OWN).values()}, set())
+    expect("it has moved the primary once", promotions(admin)[count:], ["switchover"])
+    writer.goes_on("through the upgrade", "")
+    writer.finish()

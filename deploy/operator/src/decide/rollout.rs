@@ -1,0 +1,118 @@
+//! Gives the pods a new image or new settings: one at a time in all sites together, and primaries last.
+//!
+//! A StatefulSet changes only in its own turn. So a pod that is evicted meanwhile comes back as it was.
+
+use super::health::{restart_obstacle, unit_obstacle};
+use super::{Decision, Phase, Step, Unit, World, notes};
+use crate::state::{State, Turn};
+
+/// A program that crashes soon after its start must not count as back.
+const SETTLING_SECONDS: i64 = 5;
+/// If one limit rises and another falls, a standby restarts before and after its primary.
+const MAX_RESTARTS: u32 = 2;
+
+pub fn decide(state: &mut State, world: &World, decision: &mut Decision) {
+    let mut outdated: Vec<_> = world.units.iter().filter(|unit| unit.is_outdated).collect();
+    outdated.sort_by_key(|unit| (world.is_primary(unit), unit.program));
+    // These are of no use as they are. Before a cluster has served, the change may be what it lacks.
+    let useless = outdated.iter().find(|unit| unit.is_void || !state.has_served);
+    if let Some(unit) = useless {
+        return replace(unit, decision);
+    }
+    if state.turn.is_none() {
+        state.turn = next_turn(state, world, &outdated, decision);
+    }
+    if let Some(turn) = state.turn.take() {
+        state.turn = continue_turn(state, world, turn, decision);
+    }
+}
+
+fn replace(unit: &Unit, decision: &mut Decision) {
+    decision.steps.push(Step::Replace(unit.name.clone()));
+}
+
+fn next_turn(state: &mut State, world: &World, outdated: &[&Unit], decision: &mut Decision) -> Option<Turn> {
+    let down = outdated.iter().find(|unit| matches!(unit.phase, Phase::Down(_)));
+    let unit = down.or(outdated.first()).copied().or_else(|| next_restart(state, world))?;
+    let is_alone = world.cluster.spec.other_sites().is_empty();
+    let laggard = notes::laggard(world).filter(|_| world.is_primary(unit) || !unit.is_outdated);
+    let hindrance = match notes::rival(world) {
+        Some((site, ticket)) => Some(format!("site {site} has the turn, for {ticket}")),
+        // Without a status, another site may have a broken pod already.
+        None if down.is_some() && (is_alone || world.groups().next().is_some()) => None,
+        None => restart_obstacle(state, world, unit)
+            .or(laggard.map(|site| format!("site {site} has not rolled out this version"))),
+    };
+    if let Some(reason) = hindrance {
+        decision.waits.push(format!("pod {}-0 waits for its turn: {reason}", unit.name));
+        return None;
+    }
+    Some(Turn {
+        unit: unit.name.clone(),
+        ticket: format!("{}@{}", unit.name, world.unix_seconds),
+        is_held: down.is_some() || is_alone,
+        restarts_postgres: !unit.is_outdated,
+    })
+}
+
+/// A standby starts with at least its primary's limits, so lower ones need a second round.
+fn next_restart<'a>(state: &mut State, world: &'a World) -> Option<&'a Unit> {
+    if state.has_served
+        && world.status.is_some()
+        && world.groups().all(|group| group.next_restart().is_none())
+    {
+        state.restarts.clear();
+    }
+    world.units.iter().find(|unit| {
+        world.instance_of(unit).is_some_and(|(group, instance)| group.next_restart() == Some(&instance))
+            && state.restarts.get(&unit.name).is_none_or(|count| *count < MAX_RESTARTS)
+    })
+}
+
+/// Returns the turn unless it has ended.
+fn continue_turn(state: &mut State, world: &World, mut turn: Turn, decision: &mut Decision) -> Option<Turn> {
+    let unit = world.units.iter().find(|unit| unit.name == turn.unit)?;
+    if !turn.is_held {
+        if notes::rival(world).is_some() || restart_obstacle(state, world, unit).is_some() {
+            decision.waits.push(format!("pod {}-0 waits for its turn", unit.name));
+            return None;
+        }
+        turn.is_held =
+            notes::shows_ticket(world, &turn.ticket) || world.cluster.spec.other_sites().is_empty();
+        if !turn.is_held {
+            decision.waits.push(format!("pod {}-0 has asked for its turn", unit.name));
+            return Some(turn);
+        }
+    }
+    if !unit.is_outdated && !turn.restarts_postgres {
+        if matches!(unit.phase, Phase::Ready { seconds } if seconds >= SETTLING_SECONDS) {
+            decision.waits.push(format!("pod {}-0 is back", unit.name));
+            return None;
+        }
+        decision
+            .waits
+            .push(unit_obstacle(unit).unwrap_or_else(|| format!("pod {}-0 has just started", unit.name)));
+    } else if unit.is_outdated && !unit.phase.is_ready() && !unit.is_claim_deleted {
+        // This also takes a broken image back.
+        replace(unit, decision);
+    } else if let Some(reason) = restart_obstacle(state, world, unit) {
+        decision.waits.push(format!("pod {}-0 waits for its turn: {reason}", unit.name));
+        return None;
+    } else {
+        take_down(state, world, unit, decision);
+        turn.restarts_postgres = false;
+    }
+    Some(turn)
+}
+
+fn take_down(state: &mut State, world: &World, unit: &Unit, decision: &mut Decision) {
+    let Some((group, instance)) = world.instance_of(unit) else { return replace(unit, decision) };
+    if !unit.is_outdated {
+        *state.restarts.entry(unit.name.clone()).or_default() += 1;
+        return decision.change(["restart", &instance, "--group", &group.name, "--pending", "--yes"]);
+    }
+    match group.successors().next().filter(|_| group.is_primary(&instance)) {
+        Some(target) => decision.change(["switchover", &group.name, "--to", target, "--yes"]),
+        None => replace(unit, decision),
+    }
+}
