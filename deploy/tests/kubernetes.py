@@ -32,7 +32,7 @@ class Site:
     def follow(self, heading: str, skipped: str | None = None) -> None:
         for command in commands("kubernetes.md", heading):
             if skipped is None or not command.startswith(skipped):
-                self.lab.shell(command.replace("IMAGE", IMAGE).replace("SITE", self.name))
+                self.lab.shell(command.replace("IMAGE", IMAGE).replace("SITE", self.name).replace("POD_NETWORK", "10.0.0.0/8"))
 
     def admin(self, command: str) -> str:
         return self.lab.shell(f"kubectl exec deploy/regent-operator -- regent-operator admin shop {command.removeprefix('regent ')}")
@@ -115,7 +115,7 @@ def cut_off(sites: list[Site], writer: Writer) -> None:
     for site in sites:
         site.scale_operator(1)
     settle(sites, "the old primary has rejoined", lambda: other.admin("status --wait 5s"))
-    expect("it was a failover", promotions(other.admin, "shop")[1:], ["failover"])
+    expect("it was a failover", promotions(other.admin, "shop")[1:], ["primary silent"])
     writer.goes_on("after the cut")
 
 
@@ -196,7 +196,8 @@ def several(labs: list[Lab]) -> None:
     settle(sites, "three clusters run one database")
     password = sites[1].secret("shop-role-app")["password"]
     address = "198.51.100.2:6432,198.51.100.3:6432"
-    writer = Writer(["psql", f"postgresql://app:{password}@{address}/shop?sslmode=verify-full&sslrootcert=shop-ca/ca.pem"])
+    options = "connect_timeout=2&sslmode=verify-full&sslrootcert=shop-ca/ca.pem"
+    writer = Writer(["psql", f"postgresql://app:{password}@{address}/shop?{options}"])
     cut_off(sites, writer)
     roll(sites, writer, "a new image", image=NEXT)
     broken_image(sites, writer)

@@ -109,7 +109,7 @@ def site(name: str) -> dict[str, str]:
     """Returns the secrets that all sites must share."""
     operator = install(f"site-{name}")
     create_secret, manifest = commands("kubernetes.md", "Several clusters")[1:]
-    shell(manifest.replace("IMAGE", "localhost/regent").replace("SITE", name))
+    shell(manifest.replace("IMAGE", "localhost/regent").replace("SITE", name).replace("POD_NETWORK", "10.0.0.0/8"))
     expect("a site makes no CA of its own", ("shop-ca" in validity()["message"], contents()), (True, {}))
     shell(create_secret)
     until("it runs only its own host", lambda: set(get("statefulsets")) == {f"shop-{name}-{one}" for one in ["node", "postgres", "proxy"]})

@@ -12,6 +12,7 @@ const MAX_MESSAGE: usize = 1000;
 #[serde(default, rename_all = "camelCase")]
 pub struct Report {
     pub observed_generation: Option<i64>,
+    /// The last that was seen.
     pub primary: String,
     /// Like `2/3`: those that serve, in all sites.
     pub instances: String,
@@ -96,9 +97,10 @@ impl Report {
                 observed_generation: generation,
             }
         });
+        let primaries: Vec<_> = groups.iter().filter_map(|group| group.primary.as_deref()).collect();
         Report {
             observed_generation: generation,
-            primary: groups.iter().filter_map(|group| group.primary.as_deref()).collect::<Vec<_>>().join(","),
+            primary: if primaries.is_empty() { self.primary.clone() } else { primaries.join(",") },
             instances: world.map(instances).unwrap_or_default(),
             health: health.to_owned(),
             conditions: conditions.collect(),

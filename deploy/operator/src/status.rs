@@ -49,7 +49,7 @@ pub struct Group {
 #[serde(default)]
 pub struct Instance {
     pub name: String,
-    pub role: String,
+    pub role: Option<String>,
     pub streaming: bool,
     pub pending_restart: Vec<String>,
     pub tags: Tags,
@@ -108,7 +108,9 @@ impl Group {
     }
 
     pub fn serves(&self, instance: &str) -> bool {
-        let is_up = |one: &Instance| one.streaming || (one.role == "primary" && self.is_primary(instance));
+        let is_up = |one: &Instance| {
+            one.streaming || (one.role.as_deref() == Some("primary") && self.is_primary(instance))
+        };
         self.instances.iter().any(|one| one.name == instance && is_up(one))
     }
 

@@ -56,7 +56,7 @@ fn promote(group: &mut Group, name: &str) {
     group.primary = Some(name.to_owned());
     for one in &mut group.instances {
         one.streaming = one.name != name;
-        one.role = if one.streaming { "standby" } else { "primary" }.to_owned();
+        one.role = Some(if one.streaming { "standby" } else { "primary" }.to_owned());
     }
 }
 
