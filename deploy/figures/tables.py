@@ -158,7 +158,7 @@ def pooling(results: Results) -> str:
         tenants = figures[f"{load}: with tenants / without"]
         rows.append((load, *peer["tps"], f"{peer['value']:.2f}", f"{tenants['value']:.2f}"))
     return (
-        table(["pgbench", "`regent-proxy`", "PgBouncer", "Ratio", "With a tenant setting per client, to without"], rows)
+        table(["pgbench", "`regent-proxy`", "PgBouncer", "Ratio", "Relative throughput with a `SET` per tenant"], rows)
         + f"\n\nWith 10,000 idle clients, the proxy used {figures['MB for 10000 idle clients']['value']:.0f} MB. To connect, "
         f"query once and disconnect took {figures['round trips to connect, query and disconnect']['value']:.2f} round trips."
     )
@@ -227,9 +227,9 @@ def dns(results: Results) -> str:
     speed = [round(median(results["dns-speed"][server]), -3) for server in ["regent-dns", "gdnsd"]]
     rows = [
         ("Answers per CPU second", *speed),
-        ("A killed entry point leaves the answers", ours["SIGKILL authoritative"], gdnsd_outage(results)),
+        ("Time until DNS drops a dead address", ours["SIGKILL authoritative"], gdnsd_outage(results)),
         ("The same behind Unbound", ours["SIGKILL resolved"], ""),
-        ("A frozen one, behind Unbound", ours["SIGSTOP resolved"], ""),
+        ("The same for a frozen server, behind Unbound", ours["SIGSTOP resolved"], ""),
     ]
     return table(["Measurement", "`regent-dns`", "gdnsd"], rows)
 

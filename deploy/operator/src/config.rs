@@ -71,3 +71,37 @@ fn networks(keys: &mut Table) -> Option<&mut Vec<toml::Value>> {
     let table = if keys.contains_key("postgres") { keys.get_mut("postgres")?.as_table_mut()? } else { keys };
     table.get_mut("networks")?.as_array_mut()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn agent(certificate: &str, node: u64, network: &str, memory: &str) -> Config {
+        let text = format!(
+            r#"tls_cert = "/etc/regent/agent.pem"
+            nodes = [{{ id = {node} }}]
+            postgres = {{ networks = ["{network}"], parameters = {{ work_mem = "{memory}" }} }}"#
+        );
+        let files = [("agent.toml", &*text), ("agent.pem", certificate), ("proxy.password", "secret")];
+        Config::new(Program::Postgres, &files.map(|(name, text)| (name.to_owned(), text.to_owned())).into())
+            .unwrap()
+    }
+
+    #[test]
+    fn a_pod_that_waits_for_its_turn_gets_certificates_members_and_further_networks() {
+        let newer = agent("new", 1001, "192.0.2.0/24", "8MB");
+        let files = agent("old", 1, "198.51.100.0/24", "4MB").refreshed(&newer).files();
+        assert_eq!(files.keys().collect::<Vec<_>>(), ["agent.pem", "agent.toml", MEMBERS]);
+        assert_eq!(files["agent.pem"], "new");
+        for expected in ["id = 1001", r#"["198.51.100.0/24", "192.0.2.0/24"]"#, "4MB"] {
+            assert!(files["agent.toml"].contains(expected), "{expected} is not in {}", files["agent.toml"]);
+        }
+    }
+
+    #[test]
+    fn only_settings_need_a_new_pod() {
+        let settings = agent("old", 1, "192.0.2.0/24", "4MB").settings();
+        assert_eq!(agent("new", 1001, "192.0.2.0/24", "4MB").settings(), settings);
+        assert_ne!(agent("old", 1, "192.0.2.0/24", "8MB").settings(), settings);
+    }
+}
