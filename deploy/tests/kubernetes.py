@@ -35,7 +35,9 @@ class Site:
                 self.lab.shell(command.replace("IMAGE", IMAGE).replace("SITE", self.name).replace("POD_NETWORK", "10.0.0.0/8"))
 
     def admin(self, command: str) -> str:
-        return self.lab.shell(f"kubectl exec deploy/regent-operator -- regent-operator admin shop {command.removeprefix('regent ')}")
+        return self.lab.shell(
+            f"kubectl exec deploy/regent-operator -- regent-operator admin shop {command.removeprefix('regent ')}"
+        )
 
     def group(self) -> Any:
         return json.loads(self.admin("status -o json || true") or '{"groups": [{}]}')["groups"][0]
@@ -166,7 +168,13 @@ def renew(sites: list[Site], writer: Writer) -> None:
         site.scale_operator(1)
     settle(sites, "all serve new certificates", lambda: all(served_serial(*key) != old for key, old in serials.items()))
     for site in sites:
-        run("openssl", "x509", "-checkend", str(360 * 86400), stdin=site.secret(f"shop-{site.name}-node")[f"node.{site.lab.number}.pem"])
+        run(
+            "openssl",
+            "x509",
+            "-checkend",
+            str(360 * 86400),
+            stdin=site.secret(f"shop-{site.name}-node")[f"node.{site.lab.number}.pem"],
+        )
     expect("no pod has restarted for that", identities(sites), before)
     writer.goes_on("through the renewal")
 
@@ -238,7 +246,11 @@ def change_members(site: Site, writer: Writer) -> None:
     leaving = next(host for host in hosts if f"shop-{host['region']}" == site.group()["primary"])
     site.change(hosts=[*(host for host in hosts if host != leaving), {"region": "d", "node": 4, "run": ["postgres", "proxy"]}])
     voters = sorted({1, 2, 3, 4} - {leaving["node"]})
-    settle([site], "a new host has replaced the primary's", lambda: site.group().get("electorate") == voters and len(pods([site])) == 9)
+    settle(
+        [site],
+        "a new host has replaced the primary's",
+        lambda: site.group().get("electorate") == voters and len(pods([site])) == 9,
+    )
     expect("it has three instances", len(site.group()["instances"]), 3)
     expect("the old volumes stay", len(site.lab.get("pvc")["items"]), 12)
     writer.goes_on("through a change of hosts", DRAINED)

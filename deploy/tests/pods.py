@@ -32,7 +32,9 @@ def write_files() -> None:
     """The chart's hosts, a name server and a purger. The default requests exceed a small machine."""
     cluster = (ROOT / "deploy/helm/cluster.toml").read_text().replace("hosts = [\n", EDGE)
     Path("cluster.toml").write_text(cluster)
-    programs = {host["name"]: host.get("run", ["node"])[0].replace("postgres", "agent") for host in tomllib.loads(cluster)["hosts"]}
+    programs = {
+        host["name"]: host.get("run", ["node"])[0].replace("postgres", "agent") for host in tomllib.loads(cluster)["hosts"]
+    }
     small = {program: {"resources": {"requests": {"cpu": "50m"}}} for program in programs.values()}
     hosts = [{"name": name, "program": program} for name, program in programs.items()]
     Path("values.yaml").write_text(json.dumps({"hosts": hosts, **small}))

@@ -32,7 +32,12 @@ def install(namespace: str) -> "subprocess.Popen[bytes]":
     enter_namespace(namespace)
     shell(commands("kubernetes.md", "Install")[0].replace("deploy/", f"{ROOT}/deploy/").replace("IMAGE", "localhost/regent"))
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "trial"}}
-    kubectl("create", "--dry-run=server", "-f-", stdin={**pod, "spec": get("deployments")["regent-operator"]["spec"]["template"]["spec"]})
+    kubectl(
+        "create",
+        "--dry-run=server",
+        "-f-",
+        stdin={**pod, "spec": get("deployments")["regent-operator"]["spec"]["template"]["spec"]},
+    )
     shell(f"""
         token=$(kubectl create token regent-operator)
         cp kubeconfig {namespace}.kubeconfig
@@ -112,8 +117,13 @@ def site(name: str) -> dict[str, str]:
     shell(manifest.replace("IMAGE", "localhost/regent").replace("SITE", name).replace("POD_NETWORK", "10.0.0.0/8"))
     expect("a site makes no CA of its own", ("shop-ca" in validity()["message"], contents()), (True, {}))
     shell(create_secret)
-    until("it runs only its own host", lambda: set(get("statefulsets")) == {f"shop-{name}-{one}" for one in ["node", "postgres", "proxy"]})
-    expect("another host's name leads to its address", get("endpointslices")["shop-c"]["endpoints"][0]["addresses"], ["198.51.100.3"])
+    until(
+        "it runs only its own host",
+        lambda: set(get("statefulsets")) == {f"shop-{name}-{one}" for one in ["node", "postgres", "proxy"]},
+    )
+    expect(
+        "another host's name leads to its address", get("endpointslices")["shop-c"]["endpoints"][0]["addresses"], ["198.51.100.3"]
+    )
     operator.terminate()
     return {"role": secret("shop-role-app")["password"], "replication": secret(f"shop-{name}-postgres")["replication.password"]}
 
