@@ -283,6 +283,21 @@ def one(lab: Lab) -> None:
     clear(lab)
 
 
+def single(lab: Lab) -> None:
+    site = Site(lab, "a")
+    site.follow("Install")
+    resource = {"apiVersion": "regent.internal/v1", "kind": "RegentCluster", "metadata": {"name": "shop"}}
+    spec = {"image": IMAGE, "hosts": [{"region": "a", "node": 1, "run": ["postgres"]}]}
+    Path("single.json").write_text(json.dumps({**resource, "spec": spec}))
+    lab.kubectl("create", "-f=single.json")
+    settle([site], "a single instance is ready")
+    site.change(agent={"postgres": {"parameters": {"work_mem": "lots"}}})
+    until("a wrong parameter is named", lambda: "work_mem" in site.condition("Progressing")["message"], 120)
+    site.change(agent={"postgres": {"parameters": {"work_mem": "5MB"}}})
+    settle([site], "its correction is in force", lambda: on_all_instances(site, "SHOW work_mem") == {"5MB"})
+    clear(lab)
+
+
 def clear(lab: Lab) -> None:
     """For the next test, which takes other volumes."""
     lab.shell("kubectl delete regentcluster,pvc,secret,statefulset,service,pdb,deploy,role,rolebinding --all --wait=false")
@@ -305,6 +320,7 @@ def test() -> None:
             clear(labs[0])
         if "one" in steps:
             one(labs[0])
+            single(labs[0])
         if "chart" in steps:
             chart(labs[0])
 

@@ -99,6 +99,9 @@ def one_cluster() -> None:
     expect("the correction is accepted", validity()["status"], "True")
     expect("the columns", kubectl("get", "regentclusters").split()[:4], ["NAME", "PRIMARY", "INSTANCES", "HEALTH"])
 
+    kubectl("patch", "service/shop", "-p", json.dumps({"spec": {"selector": {"wrong": "label"}}}))
+    until("an edit by hand is undone", lambda: contents() == before)
+
     account = "--as=system:serviceaccount:shop:regent-operator"
     for denied in ["delete pvc", "get secrets -n default"]:
         expect(f"it cannot {denied}", shell(f"kubectl auth can-i {denied} {account} || true"), "no")

@@ -49,6 +49,28 @@ fn is_refusal(error: &kube::Error) -> bool {
     is_malformed || matches!(status.code, 400 | 403 | 422)
 }
 
+/// An edit by hand is undone, except in a claim, which cannot shrink again.
+fn is_in_force(kind: Kind, present: &DynamicObject, wanted: &Value) -> bool {
+    annotation(present, APPLIED) == wanted["metadata"]["annotations"][APPLIED].as_str()
+        && (kind == Kind::PersistentVolumeClaim
+            || ["spec", "data", "endpoints"].iter().all(|key| covers(&present.data[key], &wanted[key])))
+}
+
+/// The API server adds defaults to tables, but not to a selector.
+fn covers(present: &Value, wanted: &Value) -> bool {
+    match wanted {
+        Value::Object(table) => table.iter().all(|(key, value)| match key.as_str() {
+            "selector" => present[key] == *value,
+            _ => covers(&present[key], value),
+        }),
+        Value::Array(items) => {
+            present.as_array().map_or(0, Vec::len) == items.len()
+                && items.iter().enumerate().all(|(index, item)| covers(&present[index], item))
+        }
+        _ => present == wanted,
+    }
+}
+
 pub fn annotation<'a>(object: &'a DynamicObject, name: &str) -> Option<&'a str> {
     object.annotations().get(name).map(String::as_str)
 }
@@ -123,10 +145,9 @@ impl Objects {
         if *kind != Kind::PersistentVolumeClaim {
             body["metadata"]["ownerReferences"] = json!([self.owner]);
         }
-        let applied = digest(&body);
-        body["metadata"]["annotations"][APPLIED] = applied.clone().into();
+        body["metadata"]["annotations"][APPLIED] = digest(&body).into();
         match self.get(*kind, name) {
-            Some(present) if annotation(present, APPLIED) == Some(&applied) => return Ok(None),
+            Some(present) if is_in_force(*kind, present, &body) => return Ok(None),
             None if self.fetch(*kind, name).await?.is_some() => {
                 return Ok(Some("it exists, and belongs to something else".to_owned()));
             }

@@ -52,7 +52,7 @@ pub async fn run_once(
     unix_seconds: i64,
     findings: &mut Findings,
 ) -> anyhow::Result<Vec<String>> {
-    let inputs = site.inputs(&cluster).await?;
+    let inputs = site.inputs(&cluster, &mut findings.failures).await?;
     let running = site.state.running(cluster.clone());
     let rendered = init::render(&running, &inputs, &site.state.files, false).await?;
     let mut changes = renewals(&site.state.files, &rendered.kept);
@@ -85,7 +85,7 @@ pub async fn run_once(
         let words = describe(&step);
         match pass.carry_out(&step).await {
             Ok(Outcome::Done) => {
-                pass.site.state.note(&step, &world);
+                pass.site.state.note(&step);
                 changes.extend((!matches!(step, Step::Publish(_) | Step::Reload(_))).then(|| words.clone()));
                 findings.work.push(words);
             }

@@ -2,6 +2,7 @@
 
 use crate::decide::World;
 use crate::spec::Program;
+use crate::status::Problem;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde::{Deserialize, Serialize};
 
@@ -46,14 +47,9 @@ impl Report {
     /// A condition keeps its time while it keeps its truth.
     pub fn next(&self, findings: &Findings, generation: Option<i64>, now: &Time) -> Report {
         let world = findings.world.as_ref();
-        let status = world.and_then(|world| world.status.as_ref());
         let groups: Vec<_> = world.iter().flat_map(|world| world.groups()).collect();
-        let problems: Vec<_> = findings
-            .obstacle
-            .iter()
-            .chain(status.iter().flat_map(|status| &status.problems))
-            .cloned()
-            .collect();
+        let problems: Vec<_> =
+            findings.obstacle.iter().cloned().chain(world.into_iter().flat_map(problems)).collect();
         let is_writable = !groups.is_empty() && groups.iter().all(|group| group.writes == "work");
         let health = match (is_writable, problems.is_empty()) {
             (true, true) => "Healthy",
@@ -86,7 +82,15 @@ impl Report {
             ("Ready", is_ready, if is_ready { health } else { unready }, problems.join("\n")),
         ];
         let conditions = conditions.into_iter().map(|(name, is_true, reason, message)| {
-            let status = if is_true { "True" } else { "False" }.to_owned();
+            let is_unknown = (name, health) == ("Available", "Unknown");
+            let status = if is_true {
+                "True"
+            } else if is_unknown {
+                "Unknown"
+            } else {
+                "False"
+            }
+            .to_owned();
             let since = self.condition(name).filter(|former| former.status == status);
             Condition {
                 type_: name.to_owned(),
@@ -113,4 +117,20 @@ fn instances(world: &World) -> String {
         world.cluster.spec.running(Program::Postgres).map(|host| world.cluster.instance_of(host)).collect();
     let serving = names.iter().filter(|name| world.groups().any(|group| group.serves(name)));
     format!("{}/{}", serving.count(), names.len())
+}
+
+/// Without those that the resource asks for: a single instance has no successor, and a union's group votes in one region.
+fn problems(world: &World) -> impl Iterator<Item = String> {
+    let cluster = &world.cluster;
+    let is_inherent = |problem: &Problem| {
+        let hosts = cluster.spec.running(Program::Postgres).filter(|host| host.edge_of.is_none());
+        match problem.kind.as_str() {
+            "no_heir" => hosts.filter(|host| Some(cluster.group_of(host)) == problem.group).count() == 1,
+            "majority_at_risk" => cluster.spec.layout() == "union",
+            _ => false,
+        }
+    };
+    let all = world.status.iter().flat_map(|status| &status.problem_details);
+    all.filter(move |problem| problem.degree == "problem" && !is_inherent(problem))
+        .map(|problem| problem.text.clone())
 }

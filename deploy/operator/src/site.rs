@@ -1,7 +1,7 @@
 //! A cluster's stored state in this site, and how a new spec gets into it.
 
 use crate::api::{Objects, entries};
-use crate::check;
+use crate::check::{self, FILE_KEYS};
 use crate::init::{self, AUTHORITY, Inputs, Invalid, Rendered};
 use crate::manifests::{self, CLUSTER, Kind, NODE, Object};
 use crate::spec::{Cluster, Program};
@@ -67,7 +67,7 @@ impl Site {
                 .keep(&manifests::secret(cluster, format!("{}-ca", self.name), &inputs.authority))
                 .await?;
         }
-        self.state = State { files: rendered.kept, ..state };
+        self.state = State { files: rendered.kept, backup: inputs.backup, ..state };
         self.store(cluster).await
     }
 
@@ -145,10 +145,15 @@ impl Site {
         }
     }
 
-    pub async fn inputs(&self, cluster: &Cluster) -> anyhow::Result<Inputs> {
+    pub async fn inputs(&mut self, cluster: &Cluster, failures: &mut Vec<String>) -> anyhow::Result<Inputs> {
         let authority =
             self.authority(cluster).await?.with_context(|| format!("Secret {}-ca is missing", self.name))?;
-        Ok(Inputs { authority, backup: self.backup_files(cluster).await? })
+        // Without that Secret, all else goes on.
+        match self.backup_files(cluster).await {
+            Ok(files) => self.state.backup = files,
+            Err(error) => failures.push(format!("{error:#}")),
+        }
+        Ok(Inputs { authority, backup: self.state.backup.clone() })
     }
 
     /// `None` if the operator may create it.
@@ -186,6 +191,8 @@ impl Site {
     async fn backup_files(&self, cluster: &Cluster) -> anyhow::Result<Files> {
         let Some(name) = &cluster.spec.backup_secret else { return Ok(Files::new()) };
         let missing = || Invalid(vec![format!("backup_secret: there is no Secret {name}: create it")]);
-        entries(&self.objects.fetch(Kind::Secret, name).await?.ok_or_else(missing)?)
+        let mut files = entries(&self.objects.fetch(Kind::Secret, name).await?.ok_or_else(missing)?)?;
+        files.retain(|entry, _| FILE_KEYS.iter().any(|key| cluster.spec.text(key) == Some(entry)));
+        Ok(files)
     }
 }

@@ -14,6 +14,8 @@ pub struct State {
     pub accepted: Option<Spec>,
     /// What `regent init` needs of its last run, without the CA's key.
     pub files: Files,
+    /// The entries of `backup_secret` that were last used.
+    pub backup: Files,
     /// By the name of their host.
     pub nodes: BTreeMap<String, Node>,
     /// The former IDs of this site's nodes, while they are still members.

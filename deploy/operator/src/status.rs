@@ -1,6 +1,7 @@
 //! The fields of `regent status -o json` that the operator reads.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A standby needs at least its primary's value of these.
@@ -18,7 +19,6 @@ pub struct Status {
     pub raft_leader: Option<u64>,
     pub nodes: Vec<Node>,
     pub groups: Vec<Group>,
-    pub problems: Vec<String>,
     pub problem_details: Vec<Problem>,
 }
 
@@ -34,6 +34,8 @@ pub struct Node {
 pub struct Group {
     pub name: String,
     pub primary: Option<String>,
+    pub epoch: u64,
+    pub paused: Option<IgnoredAny>,
     pub leased: bool,
     pub writes: String,
     pub succession: Vec<String>,
@@ -64,8 +66,10 @@ pub struct Tags {
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Problem {
+    pub degree: String,
     pub kind: String,
     pub group: Option<String>,
+    pub instance: Option<String>,
     pub text: String,
 }
 

@@ -20,14 +20,17 @@ pub fn decide(state: &mut State, world: &World, status: &Status, decision: &mut 
     }
     let is_calm =
         obstacle(state, world).is_none() && state.departures.is_empty() && state.lost_nodes.is_empty();
-    for group in world.groups().map(|group| group.name.clone()) {
+    let is_restoring = status.problem_details.iter().any(|problem| problem.kind == "replacing");
+    for (group, epoch) in world.groups().map(|group| (group.name.clone(), group.epoch)) {
+        // A restore or a failover may have lost what they created.
+        let scripts = format!("{} in epoch {epoch}", world.scripts);
         let first = Group { terms: terms.clone(), has_two_regions, scripts: String::new() };
         let done = state.groups.entry(group.clone()).or_insert(first);
         let primary = world.units.iter().find(|unit| {
             unit.phase.is_ready() && world.is_primary(unit) && world.cluster.group_of(&unit.host) == group
         });
-        if let Some(unit) = primary.filter(|_| done.scripts != world.scripts) {
-            decision.steps.push(Step::RunScripts { group: group.clone(), unit: unit.name.clone() });
+        if let Some(unit) = primary.filter(|_| done.scripts != scripts && !is_restoring) {
+            decision.steps.push(Step::RunScripts { group: group.clone(), unit: unit.name.clone(), scripts });
         }
         // Another mode may need a standby that is still being copied. `async` is the way out if there is none.
         if done.terms != terms && (is_calm || mode(spec) == "async") {

@@ -32,6 +32,9 @@ pub fn obstacle(state: &State, world: &World) -> Option<String> {
         return Some(reason);
     }
     for group in world.groups() {
+        if group.paused.is_some() {
+            return Some(format!("group {} is paused", group.name));
+        }
         if !group.leased {
             return Some(format!("the primary of {} has no lease", group.name));
         }
@@ -64,6 +67,16 @@ pub fn is_whole_elsewhere(world: &World) -> bool {
     world.cluster.spec.other_sites().is_empty()
         || world.status.as_ref().is_some_and(|status| missing_member(world, status, false).is_none())
             && notes::rival(world).is_none()
+}
+
+/// An agent that finds a mistake in its file goes on with the former one, and its pod becomes ready.
+pub fn refused_settings(world: &World, unit: &Unit) -> Option<String> {
+    let (_, instance) = world.instance_of(unit)?;
+    let problems = &world.status.as_ref()?.problem_details;
+    let own = problems
+        .iter()
+        .find(|one| one.kind == "configuration_not_in_force" && one.instance.as_ref() == Some(&instance));
+    own.map(|problem| problem.text.clone())
 }
 
 pub fn unit_obstacle(unit: &Unit) -> Option<String> {

@@ -74,6 +74,7 @@ pub enum Step {
     Reload(String),
     CreateGroups,
     RunScripts {
+        scripts: String,
         group: String,
         unit: String,
     },
@@ -158,9 +159,9 @@ impl World {
 
 impl State {
     /// Records a step that has succeeded.
-    pub fn note(&mut self, step: &Step, world: &World) {
+    pub fn note(&mut self, step: &Step) {
         match step {
-            Step::RunScripts { group, .. } => self.group(group).scripts.clone_from(&world.scripts),
+            Step::RunScripts { group, scripts, .. } => self.group(group).scripts.clone_from(scripts),
             Step::SetTerms { group, terms } => self.group(group).terms.clone_from(terms),
             Step::SetLayout { group, has_two_regions } => {
                 self.group(group).has_two_regions = *has_two_regions

@@ -2,7 +2,7 @@
 //!
 //! A StatefulSet changes only in its own turn. So a pod that is evicted meanwhile comes back as it was.
 
-use super::health::{restart_obstacle, unit_obstacle};
+use super::health::{refused_settings, restart_obstacle, unit_obstacle};
 use super::{Decision, Phase, Step, Unit, World, notes};
 use crate::state::{State, Turn};
 
@@ -14,6 +14,13 @@ const MAX_RESTARTS: u32 = 2;
 pub fn decide(state: &mut State, world: &World, decision: &mut Decision) {
     let mut outdated: Vec<_> = world.units.iter().filter(|unit| unit.is_outdated).collect();
     outdated.sort_by_key(|unit| (world.is_primary(unit), unit.program));
+    // A new pod would not start its PostgreSQL.
+    if let Some(group) = world.groups().find(|group| group.paused.is_some()) {
+        decision
+            .waits
+            .extend(outdated.first().map(|_| format!("the rollout waits: group {} is paused", group.name)));
+        return;
+    }
     // These are of no use as they are. Before a cluster has served, the change may be what it lacks.
     let useless = outdated.iter().find(|unit| unit.is_void || !state.has_served);
     if let Some(unit) = useless {
@@ -85,13 +92,13 @@ fn continue_turn(state: &mut State, world: &World, mut turn: Turn, decision: &mu
         }
     }
     if !unit.is_outdated && !turn.restarts_postgres {
-        if matches!(unit.phase, Phase::Ready { seconds } if seconds >= SETTLING_SECONDS) {
+        let trouble = unit_obstacle(unit).or_else(|| refused_settings(world, unit));
+        if trouble.is_none() && matches!(unit.phase, Phase::Ready { seconds } if seconds >= SETTLING_SECONDS)
+        {
             decision.waits.push(format!("pod {}-0 is back", unit.name));
             return None;
         }
-        decision
-            .waits
-            .push(unit_obstacle(unit).unwrap_or_else(|| format!("pod {}-0 has just started", unit.name)));
+        decision.waits.push(trouble.unwrap_or_else(|| format!("pod {}-0 has just started", unit.name)));
     } else if unit.is_outdated && !unit.phase.is_ready() && !unit.is_claim_deleted {
         // This also takes a broken image back.
         replace(unit, decision);

@@ -1,7 +1,7 @@
 use super::*;
 use crate::spec::Spec;
 use crate::state::Turn;
-use crate::status::{Instance, Node};
+use crate::status::{Instance, Node, Problem};
 use serde_json::json;
 
 const SITES: [&str; 3] = ["a", "b", "c"];
@@ -63,7 +63,7 @@ fn promote(group: &mut Group, name: &str) {
 /// After the cluster has run for a while.
 fn state(world: &World) -> State {
     let mut state = State::default().accepting(&world.cluster);
-    decide(&mut state, world);
+    decide(&mut state, world).steps.iter().for_each(|step| state.note(step));
     state
 }
 
@@ -92,10 +92,10 @@ impl World {
     }
 }
 
-/// Without what only informs the other sites.
+/// Without what takes nothing down.
 fn steps(state: &mut State, world: &World) -> Vec<String> {
     let words = decide(state, world).steps.into_iter().filter_map(|step| match step {
-        Step::Publish(_) => None,
+        Step::Publish(_) | Step::RunScripts { .. } => None,
         Step::Change(arguments) => Some(arguments.join(" ")),
         other => Some(format!("{other:?}")),
     });
@@ -159,6 +159,7 @@ impl Sites {
                         .extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
                 }
                 Step::Change(words) => promote(&mut status.groups[0], &words[3]),
+                Step::RunScripts { .. } => {}
                 other => panic!("{other:?}"),
             }
         }
@@ -207,7 +208,8 @@ fn a_correction_reaches_the_broken_pod_and_no_other() {
 
 #[test]
 fn no_running_pod_goes_while_the_cluster_cannot_spare_it() {
-    let troubles: [fn(&mut World); 7] = [
+    let troubles: [fn(&mut World); 8] = [
+        |world| world.group().paused = Some(serde::de::IgnoredAny),
         |world| world.status = None,
         |world| world.status().raft_leader = None,
         |world| world.status().nodes[2].state = "unreachable".to_owned(),
@@ -335,4 +337,27 @@ fn a_dead_voter_holds_up_a_rollout_until_it_is_replaced_also_under_its_own_numbe
         world.group().parameters.insert(format!("regent_operator.nodes_{site}"), "1,2,1003".to_owned());
     }
     assert_eq!(steps(&mut state, &world), ["electorate shop 1,2,1003"]);
+}
+
+#[test]
+fn a_rollout_stops_at_an_instance_that_refuses_its_settings() {
+    let mut world = world(None);
+    let mut state = state(&world);
+    world.units.iter_mut().for_each(|unit| unit.is_outdated = unit.program == Program::Postgres);
+    assert_eq!(steps(&mut state, &world), [r#"Replace("shop-b-postgres")"#]);
+    world.unit("shop-b-postgres").is_outdated = false;
+    let (kind, instance) = ("configuration_not_in_force".to_owned(), Some("shop-b".to_owned()));
+    world.status().problem_details.push(Problem { kind, instance, ..Problem::default() });
+    assert_eq!([steps(&mut state, &world), steps(&mut state, &world)].concat(), NOTHING);
+    world.unit("shop-b-postgres").is_outdated = true;
+    assert_eq!(steps(&mut state, &world), [r#"Replace("shop-b-postgres")"#]);
+}
+
+#[test]
+fn roles_are_created_again_in_a_new_epoch() {
+    let mut world = world(None);
+    let mut state = state(&world);
+    assert_eq!(decide(&mut state, &world).steps, []);
+    world.group().epoch += 1;
+    assert!(matches!(decide(&mut state, &world).steps[..], [Step::RunScripts { .. }]));
 }
