@@ -15,13 +15,11 @@ from typing import Any
 from labs import IMAGE, LAB, Lab, build_image, is_ready, started
 from machines import ROOT, Failed, commands, expect, isolated, promotions, run, say, shell, until
 from pods import chart
-from writer import Writer
+from writer import DRAINED, Writer
 
 NEXT = "localhost/regent:2"
 BROKEN = "localhost/regent:broken"
 OWN = "regent.internal/cluster=shop"
-# How a proxy ends an idle session when it stops.
-DRAINED = "FATAL:"
 
 
 class Site:

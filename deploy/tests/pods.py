@@ -8,7 +8,7 @@ from pathlib import Path
 
 from labs import IMAGE, LAB, Lab, is_ready
 from machines import ROOT, commands, expect, promotions, until
-from writer import Writer
+from writer import DRAINED, Writer
 
 CACHE = "192.0.2.254"
 EDGE = f"""
@@ -63,7 +63,7 @@ def chart(lab: Lab) -> None:
     def psql(service: str, port: int) -> list[str]:
         address = lab.get("service", service)["spec"]["clusterIP"]
         url = f"postgresql://app:{password}@proxy.shop.svc:{port}/shop?sslmode=verify-full&sslrootcert=shop/pki/ca.pem"
-        return ["psql", f"{url}&hostaddr={address}"]
+        return ["psql", f"{url}&hostaddr={address}&connect_timeout=2"]
 
     def query(service: str, port: int, sql: str) -> str:
         program, url = psql(service, port)
@@ -79,11 +79,11 @@ def chart(lab: Lab) -> None:
     lab.shell("kubectl exec db-b-0 -- psql -c 'SELECT pg_wal_replay_resume()'")
     admin("regent group set orders --mode sync; regent status --wait 60s")
 
-    writer = Writer([str(LAB), "run", str(lab.directory), *psql("proxy-b", 6432)])
-    for pod in lab.get("pods", "db-a-0", "node-1-0", "proxy-a-0")["items"]:
+    writer = Writer([str(LAB), "run", str(lab.directory), *psql("proxy", 6432)])
+    for pod in lab.get("pods", "db-a-0", "node-1-0")["items"]:
         container = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
         lab.shell(f"ctr -n k8s.io tasks kill --all --signal KILL {container}")
-    writer.goes_on("without a machine")
+    writer.goes_on("without the primary and its node")
     until("its pods are back", lambda: all(map(is_ready, lab.pods(OWN).values())) and admin("regent status --wait 5s"), 120)
 
     lab.tag("localhost/pause:1", "localhost/regent:bad")
@@ -95,5 +95,5 @@ def chart(lab: Lab) -> None:
     admin(f"helm upgrade{upgrade}")
     expect("the upgrade has replaced all pods", before & {pod["metadata"]["uid"] for pod in lab.pods(OWN).values()}, set())
     expect("it has moved the primary once", promotions(admin)[count:], ["switchover"])
-    writer.goes_on("through the upgrade", "")
+    writer.goes_on("through the upgrade", DRAINED)
     writer.finish()

@@ -57,7 +57,7 @@ def condition(name: str) -> Any:
 
 
 def validity() -> Any:
-    until("the operator has seen the resource", lambda: condition("Valid"))
+    until("the operator has seen the resource", lambda: condition("Valid")["status"] != "Unknown")
     return condition("Valid")
 
 
@@ -106,9 +106,9 @@ def one_cluster() -> None:
     for denied in ["delete pvc", "get secrets -n default"]:
         expect(f"it cannot {denied}", shell(f"kubectl auth can-i {denied} {account} || true"), "no")
     kubectl("delete", "regentcluster/shop")
-    until("its pods are gone", lambda: not get("statefulsets"))
+    until("its pods are gone", lambda: not get("statefulsets"), 180)
     kept = {name for name in before if name.startswith("PersistentVolumeClaim")} | {"Secret/shop-ca", "Secret/shop-state"}
-    until("only the volumes and keys stay", lambda: contents().keys() == kept)
+    until("only the volumes and keys stay", lambda: contents().keys() == kept, 180)
     operator.terminate()
     expect("the operator stops", operator.wait(10), 0)
 

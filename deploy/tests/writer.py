@@ -8,6 +8,8 @@ import time
 from machines import Failed, expect, run, say, until
 
 PATIENCE_SECONDS = 20
+# How a proxy ends an idle session when it stops.
+DRAINED = "FATAL:"
 
 
 class Writer:

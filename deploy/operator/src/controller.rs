@@ -118,6 +118,7 @@ impl Operator {
                 Err(anyhow::anyhow!("the operator cannot read the spec: {error}: apply its own schema"))
             }
         };
+        findings.is_judged = true;
         findings.invalid = outcome.err().map(|error| match error.downcast_ref::<Invalid>() {
             Some(invalid) => invalid.to_string(),
             None => format!("{error:#}"),

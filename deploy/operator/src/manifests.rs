@@ -253,7 +253,7 @@ fn claim(cluster: &Cluster, host: &Host, program: Program) -> Object {
     )
 }
 
-/// Returns it with its revision. `is_placed` if its claim is bound.
+/// Returns it with its revision.
 pub fn stateful_set(
     cluster: &Cluster,
     host: &Host,

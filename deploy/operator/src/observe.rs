@@ -20,9 +20,15 @@ impl Objects {
             .map(move |object| annotation(object, name))
     }
 
+    /// Whether its volume is on a machine. A claim can be bound before any pod has been scheduled.
     pub fn is_placed(&self, unit: &str) -> bool {
-        self.get(Kind::PersistentVolumeClaim, unit)
-            .is_some_and(|claim| claim.data["status"]["phase"] == "Bound")
+        let claim = self.get(Kind::PersistentVolumeClaim, unit);
+        let spread = self
+            .get(Kind::StatefulSet, unit)
+            .map(|set| &set.data["spec"]["template"]["spec"]["topologySpreadConstraints"][0]);
+        claim.is_some_and(|claim| claim.data["status"]["phase"] == "Bound")
+            && (self.pod_of(unit).is_some_and(|pod| pod.data["spec"]["nodeName"].is_string())
+                || spread.is_some_and(|spread| spread["whenUnsatisfiable"] == "ScheduleAnyway"))
     }
 
     pub fn is_claim_deleted(&self, unit: &str) -> bool {

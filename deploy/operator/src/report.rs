@@ -24,6 +24,8 @@ pub struct Report {
 /// What one pass has found.
 #[derive(Default)]
 pub struct Findings {
+    /// Whether it has got as far as the spec.
+    pub is_judged: bool,
     pub invalid: Option<String>,
     pub warnings: Vec<String>,
     pub world: Option<World>,
@@ -65,6 +67,7 @@ impl Report {
         };
         let valid = match &findings.invalid {
             Some(problems) => ("Valid", false, "Refused", problems.clone()),
+            None if !findings.is_judged => ("Valid", false, "Unknown", String::new()),
             None => ("Valid", true, "Accepted", findings.warnings.join("\n")),
         };
         let is_ready = health == "Healthy" && !is_busy && findings.invalid.is_none();
@@ -82,7 +85,7 @@ impl Report {
             ("Ready", is_ready, if is_ready { health } else { unready }, problems.join("\n")),
         ];
         let conditions = conditions.into_iter().map(|(name, is_true, reason, message)| {
-            let is_unknown = (name, health) == ("Available", "Unknown");
+            let is_unknown = reason == "Unknown" && name != "Ready";
             let status = if is_true {
                 "True"
             } else if is_unknown {
