@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // An enum is as large as its largest variant, and messages without a report are many.
     tonic_prost_build::configure()
         .boxed(".regent.v1.Group.repairs")
+        .boxed(".regent.v1.Group.migration")
         .boxed(".regent.v1.AgentMessage.message.report")
         .boxed(".regent.v1.AgentMessage.message.union")
         .boxed(".regent.v1.WitnessMessage.message.union")

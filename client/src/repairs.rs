@@ -6,8 +6,10 @@ use crate::wire;
 use regent_core::ids::GroupName;
 use regent_core::log::repair::{Progress, Request};
 use regent_core::log::state::Group;
+use regent_core::migration::Step;
 use regent_core::postgres::backup::owner::Settings;
 use regent_core::postgres::backup::request::Request as BackupRequest;
+use regent_proto::api::MigrationState;
 
 #[doc(hidden)]
 impl Client {
@@ -35,6 +37,23 @@ impl Client {
     /// The answer of an agent, as JSON. Each request may be repeated.
     pub async fn backups(&self, group: &GroupName, request: BackupRequest) -> Result<String, Error> {
         self.connection.write(|attempt| wire::backups(attempt, group.clone(), request)).await
+    }
+
+    /// Returns when the step is in the log.
+    pub async fn migrate(&self, group: &GroupName, step: &Step) -> Result<MigrationState, Error> {
+        self.connection.write(|attempt| wire::migrate(attempt, group.clone(), step.clone())).await
+    }
+
+    /// As the asked node has it.
+    pub async fn migration(&self, group: &GroupName, with_progress: bool) -> Result<MigrationState, Error> {
+        self.connection.read(|attempt| wire::migration(attempt, group.clone(), with_progress)).await
+    }
+
+    /// Request and result are JSON. Each request may be repeated.
+    pub async fn operate_migration(&self, group: &GroupName, request: &str) -> Result<MigrationState, Error> {
+        self.connection
+            .write(|attempt| wire::operate_migration(attempt, group.clone(), request.to_owned()))
+            .await
     }
 
     /// The group with its repairs, as the asked node has it.

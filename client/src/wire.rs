@@ -6,6 +6,7 @@ pub(crate) mod sessions;
 use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName, UnionName};
 use regent_core::log::{repair, state};
+use regent_core::migration::Step;
 use regent_core::postgres::backup::owner::Settings;
 use regent_core::postgres::backup::request::Request as BackupRequest;
 use regent_core::union::comparison::Comparison;
@@ -198,6 +199,33 @@ pub(crate) async fn backups(
         }
     };
     Ok(answer.into_inner().result)
+}
+
+pub(crate) async fn migrate(
+    attempt: Attempt,
+    group: GroupName,
+    step: Step,
+) -> Result<api::MigrationState, Fault> {
+    let request = attempt.request(v1::MigrateRequest::of_step(group, &step));
+    Ok(attempt.repairs().migrate(request).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn migration(
+    attempt: Attempt,
+    group: GroupName,
+    with_progress: bool,
+) -> Result<api::MigrationState, Fault> {
+    let request = attempt.request(v1::GetMigrationRequest { group: group.into(), with_progress });
+    Ok(attempt.repairs().get_migration(request).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn operate_migration(
+    attempt: Attempt,
+    group: GroupName,
+    content: String,
+) -> Result<api::MigrationState, Fault> {
+    let request = attempt.request(v1::MigrateRequest { group: group.into(), content });
+    Ok(attempt.repairs().operate_migration(request).await?.into_inner().try_into()?)
 }
 
 pub(crate) async fn repairs(attempt: Attempt, group: GroupName) -> Result<state::Group, Fault> {

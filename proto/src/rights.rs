@@ -36,7 +36,7 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 61] = [
+pub const TABLE: [(&str, Rights); 64] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
@@ -89,6 +89,9 @@ pub const TABLE: [(&str, Rights); 61] = [
     ("regent.v1.Repairs/TakeBackup", ADMINS),
     ("regent.v1.Repairs/Repair", ADMINS),
     ("regent.v1.Repairs/ReportRepair", [Right::No, Right::Own, Right::No, Right::No, Right::All]),
+    ("regent.v1.Repairs/Migrate", [Right::No, Right::Own, Right::No, Right::No, Right::All]),
+    ("regent.v1.Repairs/GetMigration", [Right::No, Right::Own, Right::All, Right::All, Right::All]),
+    ("regent.v1.Repairs/OperateMigration", ADMINS),
     ("regent.raft.v1.Raft/Append", NODES),
     ("regent.raft.v1.Raft/Vote", NODES),
     ("regent.raft.v1.Raft/PreVote", NODES),

@@ -373,6 +373,7 @@ fn entry(command: &Command) -> String {
         Command::SetParameters { changes, .. } => format!("parameters {changes:?}"),
         Command::ChangeUnion { union, .. } => format!("union {union} changes"),
         Command::Repair { group, .. } => format!("a step in a repair of {group}"),
+        Command::Migrate { group, .. } => format!("a step in the migration into {group}"),
         Command::DeleteGroup { group } => format!("group {group} is deleted"),
         Command::FreeName { group, highest, .. } => format!("group {group} may begin again above {highest}"),
         Command::DropInstance { instance, .. } => format!("{} is dropped", inst(instance)),

@@ -10,6 +10,7 @@
 //! - `configuration`: the agent's own settings, and their changes.
 //! - `union`: links and shared tables, if the group is in a union.
 //! - `repair`: this instance's part in a restore or a major upgrade.
+//! - `migration`: copies another database into this group, and cuts over.
 //! - `hooks`: the operator's programs.
 //! - `http`: the checks of load balancers, and metrics.
 //!
@@ -29,6 +30,7 @@ mod hooks;
 mod http;
 mod leaving;
 mod link;
+mod migration;
 mod observe;
 pub mod postgres;
 pub mod relay;
@@ -60,6 +62,7 @@ use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
 use regent_core::log::state::TTL_RANGE;
 use regent_core::log::tags::edges;
 use regent_core::message::{ToAgent, ToWitness};
+use regent_core::migration::Door;
 use regent_core::time::Time;
 use regent_gate::{CommitsFile, GateError, LeaseFile, boottime_ns};
 use regent_proto::transport::Tls;
@@ -339,7 +342,10 @@ async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> 
     let hooks = Hooks::new(&config);
     let addresses = AddressKeeper::start(server.clone(), monitor.clone(), configs.clone());
     let backups = BackupKeeper::start(server.clone(), monitor.clone(), configs.clone());
-    let union = union::start(server.clone(), monitor.clone(), configs.clone(), backups.desk());
+    let migrator =
+        migration::Migrator::start(server.clone(), monitor.clone(), configs.clone(), backups.desk());
+    let union =
+        union::start(server.clone(), monitor.clone(), configs.clone(), backups.desk(), migrator.clone());
     let repairer = repair::Repairer::start(server.clone(), monitor.clone(), configs.clone());
     let tasks = Tasks::new(server.clone(), &config, hooks.clone(), events.clone(), monitor);
     let fence = fenced(&config)?;
@@ -359,6 +365,8 @@ async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> 
         fence,
         tasks,
         repairer,
+        migrator,
+        door: Door::default(),
         addresses,
         backups,
         parameter_source,
@@ -399,6 +407,8 @@ struct Shell {
     fence: Option<Fence>,
     tasks: Tasks,
     repairer: repair::Repairer,
+    migrator: Arc<migration::Migrator>,
+    door: Door,
     addresses: AddressKeeper,
     backups: BackupKeeper,
     parameter_source: ParameterSource,
@@ -456,7 +466,9 @@ impl Shell {
             let is_answer =
                 matches!(event, Event::Heard(_, ToAgent::Promised { .. } | ToAgent::Heard { .. }));
             self.agent.set_buffered(self.tasks.buffered());
+            self.door.hear(&event);
             let effects = self.agent.step(event, now());
+            self.follow_migration();
             // Before the effects, which may wait for the disk: an instance that has stepped down passes no check.
             self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
             if !is_answer {
@@ -505,6 +517,14 @@ impl Shell {
         self.connect_to(&config);
         let effects = self.agent.set_place(config.place());
         self.carry_out(effects).await.map(drop)
+    }
+
+    /// Comes before the effects, so that no lease is written ahead of the word.
+    fn follow_migration(&mut self) {
+        let Some(group) = self.agent.group() else { return };
+        let (writers, since) = self.door.step(group, self.lease.read().is_open_at(now().0), now());
+        self.lease.set_writers(writers, since);
+        self.migrator.set_group(group);
     }
 
     /// Goes by the names under which the instances stream now.
@@ -583,6 +603,8 @@ impl Shell {
         self.renewal.follow(&mut effect);
         self.readings.note(&effect, now());
         match effect {
+            // The next renewal opens it.
+            Effect::Open { .. } if !self.door.may_open(self.agent.group()) => {}
             Effect::Open { epoch, deadline, confirm, rpo, durability } => {
                 self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo, durability);
             }

@@ -263,6 +263,8 @@ pub enum Command {
     Restore(RestoreArgs),
     /// Upgrade a group to a new PostgreSQL major version with pg_upgrade.
     Upgrade(UpgradeArgs),
+    /// Move a running database into an empty group, from another group or any PostgreSQL, without downtime.
+    Migrate(super::migrate::MigrateArgs),
     /// Show a group's settings, or change its PostgreSQL parameters.
     Config {
         /// The group.

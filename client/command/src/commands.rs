@@ -136,6 +136,10 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             let patient = patient(Duration::ZERO)?;
             Box::pin(run.planned_change(&patient, args.timeout).restore(options)).await
         }
+        Command::Migrate(options) => {
+            let patient = patient(super::migrate::PATIENCE)?;
+            Box::pin(run.planned_change(&patient, args.timeout).migrate(options)).await
+        }
         Command::Upgrade(options) => {
             let patient = patient(Duration::ZERO)?;
             Box::pin(run.planned_change(&patient, args.timeout).upgrade(options)).await

@@ -12,6 +12,7 @@ mod explain;
 mod failover;
 mod init;
 mod maintenance;
+mod migrate;
 mod moment;
 mod pki;
 mod plan;

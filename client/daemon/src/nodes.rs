@@ -159,14 +159,32 @@ impl Nodes {
     }
 }
 
+/// After a migration, a name has the status of the group that it leads to.
+fn follow_routes(overview: &mut Overview) {
+    let groups = &mut overview.status.groups;
+    let mut renamed = Vec::new();
+    for (name, route) in &overview.routes {
+        if let Some(mut status) = groups.iter().find(|status| status.group.name == route.serving).cloned() {
+            status.group.name = name.clone();
+            status.epoch = route.shown(status.epoch);
+            renamed.push(status);
+        }
+    }
+    groups.retain(|status| !overview.routes.contains_key(&status.group.name));
+    groups.extend(renamed);
+}
+
 impl Source {
     async fn ask(&self, groups: &[GroupName]) -> Result<Overview, String> {
-        let answer = match self.client.overview(groups).await {
-            // One deleted group must not hide the others.
-            Err(Error::NotFound { .. }) => self.client.overview(&[]).await,
-            answer => answer,
-        };
-        let overview = answer.map_err(|error| error.to_string())?;
+        let mut overview = self.overview(groups).await?;
+        let routes = groups.iter().filter_map(|name| overview.routes.get(name));
+        let mut serving: Vec<_> =
+            routes.map(|route| route.serving.clone()).filter(|name| !groups.contains(name)).collect();
+        if !serving.is_empty() {
+            serving.extend_from_slice(groups);
+            overview = self.overview(&serving).await?;
+        }
+        follow_routes(&mut overview);
         match &self.cluster {
             Some(cluster) if *cluster != overview.status.cluster => Err(format!(
                 "expected a node of the cluster {cluster}, got one of {}. Check the keys cluster and nodes",
@@ -174,6 +192,15 @@ impl Source {
             )),
             _ => Ok(overview),
         }
+    }
+
+    async fn overview(&self, groups: &[GroupName]) -> Result<Overview, String> {
+        let answer = match self.client.overview(groups).await {
+            // One deleted group must not hide the others.
+            Err(Error::NotFound { .. }) => self.client.overview(&[]).await,
+            answer => answer,
+        };
+        answer.map_err(|error| error.to_string())
     }
 
     /// One deleted union must not hide the others.

@@ -120,6 +120,11 @@ extern bool has_client_left(void);
 /* For a commit that is durable here, but cannot be acknowledged.  The caller holds interrupts. */
 extern void end_without_answer(const char *what, const char *why);
 
+/* ---------- migration.c ---------- */
+
+extern bool is_closed_to_clients(void);
+extern bool takes_last_commits(void);
+
 /* ---------- restored.c ---------- */
 
 extern bool restored;

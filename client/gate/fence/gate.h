@@ -14,6 +14,7 @@
  *	commits.c		tells the agent whether clients' commits succeed
  *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
  *	subscription.c	what an apply worker reports to its publisher
+ *	migration.c		which side of a migration takes writes
  *	wait.c			waits for a lease and confirmation, refuses, ends sessions
  *	hooks.c			the hooks in PostgreSQL that call the gate
  *	listeners.c		how the other parts follow those
@@ -71,6 +72,9 @@ extern Promise lease_promise(void);
 
 /* The places that must confirm each commit itself, even under a bound. */
 extern uint64 lease_local_places(void);
+
+/* Writers in the lowest two bits, and above them the revision of that phase. */
+extern uint64 lease_migration(void);
 
 extern char *lease_file;
 
@@ -171,6 +175,21 @@ extern void write_for_agent(void);
 /* ---------- subscription.c ---------- */
 
 extern void gate_subscription(void);
+
+/* ---------- migration.c ---------- */
+
+typedef enum Writers
+{
+	WRITERS_ALL,
+	WRITERS_ROWS_ONLY,
+	WRITERS_LAST,
+	WRITERS_NONE
+} Writers;
+
+extern void define_migration(void);
+extern bool is_closed_to_session(void);
+extern bool is_refused_by_migration(bool is_write);
+extern void refuse_schema_change(Node *stmt);
 
 /* ---------- wait.c ---------- */
 

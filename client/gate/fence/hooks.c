@@ -167,6 +167,8 @@ gate_ProcessUtility(UTILITY_PARAMETERS)
 	bool		reads = reads_beside_executor(pstmt->utilityStmt);
 	ProcessUtility_hook_type next = prev_ProcessUtility ? prev_ProcessUtility : standard_ProcessUtility;
 
+	if (context != PROCESS_UTILITY_SUBCOMMAND)
+		refuse_schema_change(pstmt->utilityStmt);
 	if (reads)
 		before_read();
 

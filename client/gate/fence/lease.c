@@ -38,7 +38,8 @@ typedef struct Lease
 	uint64		promised_by;	/* incarnation of the agent that has written the next word */
 	uint64		promise;		/* places, from bit 56 on an Obstacle, and bit 63: see Promise in gate.h */
 	uint64		local_places;
-	char		reserved[LEASE_FILE_SIZE - 96 - 8 * MOST_PLACES];
+	uint64		migration;
+	char		reserved[LEASE_FILE_SIZE - 104 - 8 * MOST_PLACES];
 } Lease;
 
 StaticAssertDecl(offsetof(Lease, epoch) == 8, "lease layout: epoch");
@@ -51,6 +52,7 @@ StaticAssertDecl(offsetof(Lease, places) == 64, "lease layout: places");
 StaticAssertDecl(offsetof(Lease, moving_ns) == 504, "lease layout: moving");
 StaticAssertDecl(offsetof(Lease, promised_by) == 512, "lease layout: promised by");
 StaticAssertDecl(offsetof(Lease, local_places) == 528, "lease layout: local places");
+StaticAssertDecl(offsetof(Lease, migration) == 536, "lease layout: migration");
 StaticAssertDecl(sizeof(Lease) == LEASE_FILE_SIZE, "lease layout: size");
 
 char	   *lease_file = NULL;
@@ -174,6 +176,12 @@ bool
 lease_is_moving(void)
 {
 	return lease != NULL && boottime_ns() < __atomic_load_n(&lease->moving_ns, __ATOMIC_ACQUIRE);
+}
+
+uint64
+lease_migration(void)
+{
+	return lease == NULL ? 0 : __atomic_load_n(&lease->migration, __ATOMIC_SEQ_CST);
 }
 
 uint64

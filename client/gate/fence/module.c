@@ -131,6 +131,7 @@ install_fence(void)
 							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 
 	define_durability();
+	define_migration();
 	look_for_origin();
 	look_for_restore();
 	settle_start();

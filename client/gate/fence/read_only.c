@@ -75,7 +75,7 @@ unleased_ns(void)
 static bool
 lacks_lease(void)
 {
-	return !client.is_proxied() && unleased_ns() >= GAP_NS;
+	return !client.is_proxied() && (unleased_ns() >= GAP_NS || is_closed_to_session());
 }
 
 /*

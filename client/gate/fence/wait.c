@@ -324,7 +324,14 @@ require_lease(const char *what)
 	if (wait_for_lease(what, false, InvalidXLogRecPtr, &confirmed))
 	{
 		(void) unleased_ns();	/* notes that an earlier gap is over */
-		return;
+		/* After the lease, because the agent writes the word of a migration before it. */
+		if (!is_refused_by_migration(strcmp(what, "read") != 0))
+			return;
+		/* A pool would keep a direct session, and never reach the other side. */
+		ereport(MyProcPort != NULL && !client.is_proxied() ? FATAL : ERROR,
+				(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+				 errmsg("%s refused: a migration has closed this group", what),
+				 errhint("The transaction was not committed here. `regent migrate GROUP` shows which side takes writes.")));
 	}
 	pg_atomic_fetch_add_u64(&counters->refused, 1);
 	count_for_agent(COUNTED_REFUSED);

@@ -81,8 +81,8 @@ show_position(void)
 	do
 	{
 		epoch = lease_epoch();
-		is_moving = lease_is_moving();
-		is_open = is_leased_primary();
+		is_moving = lease_is_moving() || takes_last_commits();
+		is_open = is_leased_primary() && !is_closed_to_clients();
 	} while (epoch != lease_epoch());
 	is_standby = RecoveryInProgress();
 	at = current_position();

@@ -25,7 +25,8 @@
 //!                                  bits 56 to 62: 1 in `async`, 2 without an instance in another region;
 //!                                  bit 63: every instance that may take over knows such commits
 //!       528  u64  local            the places that must have each commit itself, even with an rpo
-//!       536  ..   zero, up to 4096
+//!       536  u64  migration        bits 0 and 1: `Writers`; above them the revision at which that phase began
+//!       544  ..   zero, up to 4096
 //! ```
 //!
 //! The places have the names under which standbys stream, which also have a life (`names.rs` in the agent). A place goes to
@@ -58,7 +59,8 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
 use nix::time::{ClockId, clock_gettime};
 use regent_core::agent::{CrossRegion, Durability, MOST_PLACES, Words};
-use regent_core::ids::Life;
+use regent_core::ids::{Life, Revision};
+use regent_core::migration::Writers;
 use thiserror::Error;
 
 use super::{make_directory, read_words, reserve};
@@ -83,7 +85,8 @@ struct Page {
     promised_by: AtomicU64,
     promise: AtomicU64,
     local: AtomicU64,
-    reserved: [u8; SIZE as usize - 96 - 8 * MOST_PLACES],
+    migration: AtomicU64,
+    reserved: [u8; SIZE as usize - 104 - 8 * MOST_PLACES],
 }
 
 // `client/gate/fence/lease.c` asserts the same for the other side.
@@ -97,6 +100,7 @@ const _: () = {
     assert!(std::mem::offset_of!(Page, moving) == 504);
     assert!(std::mem::offset_of!(Page, promised_by) == 512);
     assert!(std::mem::offset_of!(Page, local) == 528);
+    assert!(std::mem::offset_of!(Page, migration) == 536);
     assert!(std::mem::size_of::<Page>() == SIZE as usize);
 };
 
@@ -280,6 +284,7 @@ impl LeaseFile {
             (&to.promised_by, &from.promised_by),
             (&to.promise, &from.promise),
             (&to.local, &from.local),
+            (&to.migration, &from.migration),
         ];
         let confirm = to.confirm.iter().zip(&from.confirm);
         for (to, from) in words.into_iter().chain(confirm).chain(to.places.iter().zip(&from.places)) {
@@ -363,6 +368,11 @@ impl LeaseFile {
     /// still pass. It is a deadline so that it also ends if the agent dies.
     pub fn moving_until(&self, deadline_ns: u64) {
         self.page().moving.store(deadline_ns, SeqCst);
+    }
+
+    /// Says whose commits pass under a lease, in the phase of a migration that began at this revision.
+    pub fn set_writers(&self, writers: Writers, since: Revision) {
+        self.page().migration.store(since.0 << 2 | writers as u64, SeqCst);
     }
 
     /// Closes the gate. When this returns, every backend that begins a look finds it closed.

@@ -244,10 +244,13 @@ impl Control<'_> {
     }
 
     fn interval(&self) -> Duration {
+        // The other side of a migration matters once the present one is closed.
+        let is_aside = self.group.destination().is_some_and(|other| other.topology().ready().is_some());
         let topology = self.group.topology();
         let name = &self.instance.name;
         let is_local = topology.roster().members.get(name).is_some_and(|member| member.is_local);
         match topology.ready() {
+            None if is_aside && self.group.doubts.is_empty() => RELAXED,
             None => URGENT,
             Some(primary) if primary == name && !self.group.doubts.is_empty() => URGENT,
             Some(primary) if primary == name || is_local => HEARTBEAT,

@@ -4,14 +4,16 @@ use crate::config::Config;
 use crate::group::Group;
 use crate::{Shared, now};
 use futures::stream::{FuturesUnordered, StreamExt};
-use regent_client::{Client, GroupName, GroupStatus, Mode, Overview};
+use regent_client::{Client, Error, GroupName, GroupStatus, Mode, Overview};
+use regent_proto::api::Route;
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::topology::{HEARTBEAT, Member, Roster};
 use regent_runtime::lock::Lock;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -19,14 +21,32 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// After this many questions, all nodes are asked again: a nearer one may be back.
 const ROUNDS_PER_CHOICE: u64 = 30;
 
-/// Asks all of these nodes. Returns the first answer, and the index of its node.
+type OnRoute<'a> = &'a (dyn Fn(&Route) + Sync);
+
+/// Asks all of these nodes about the group that a name leads to. Returns the first answer, and the index of its node.
 pub(crate) async fn ask_all(
     clients: &[Client],
     config: &Config,
     group: &GroupName,
 ) -> Result<(Roster, Mode, usize), String> {
+    let serving = OnceLock::new();
+    let answer = ask_each(clients, config, group, &|route| drop(serving.set(route.serving.clone()))).await;
+    match serving.get().filter(|serving| *serving != group) {
+        Some(serving) => ask_each(clients, config, serving, &|_| ()).await,
+        None => answer,
+    }
+}
+
+async fn ask_each(
+    clients: &[Client],
+    config: &Config,
+    group: &GroupName,
+    on_route: OnRoute<'_>,
+) -> Result<(Roster, Mode, usize), String> {
     let answers = clients.iter().enumerate().map(|(index, client)| {
-        Box::pin(async move { ask(client, config, group).await.map(|(roster, mode)| (roster, mode, index)) })
+        Box::pin(async move {
+            ask(client, config, group, on_route).await.map(|(roster, mode)| (roster, mode, index))
+        })
     });
     let mut answers: FuturesUnordered<_> = answers.collect();
     let mut errors = BTreeSet::new();
@@ -39,8 +59,20 @@ pub(crate) async fn ask_all(
     Err(Vec::from_iter(errors).join("; "))
 }
 
-async fn ask(client: &Client, config: &Config, group: &GroupName) -> Result<(Roster, Mode), String> {
-    let overview = client.overview(std::slice::from_ref(group)).await.map_err(|error| error.to_string())?;
+async fn ask(
+    client: &Client,
+    config: &Config,
+    group: &GroupName,
+    on_route: OnRoute<'_>,
+) -> Result<(Roster, Mode), String> {
+    let overview = match client.overview(std::slice::from_ref(group)).await {
+        // The name of a deleted group can still lead to another.
+        Err(error @ Error::NotFound { .. }) => {
+            client.overview(&[]).await.ok().filter(|all| all.routes.contains_key(group)).ok_or(error)
+        }
+        answer => answer,
+    };
+    let overview = overview.map_err(|error| error.to_string())?;
     let status = &overview.status;
     if let Some(cluster) = config.cluster.as_ref().filter(|cluster| **cluster != status.cluster) {
         return Err(format!(
@@ -48,7 +80,9 @@ async fn ask(client: &Client, config: &Config, group: &GroupName) -> Result<(Ros
             status.cluster
         ));
     }
-    let group = status.groups.first().ok_or("the nodes do not know this group")?;
+    overview.routes.get(group).inspect(|route| on_route(route));
+    let group = status.groups.iter().find(|status| status.group.name == *group);
+    let group = group.ok_or("the nodes do not know this group")?;
     Ok((roster(group, &overview, config), group.group.terms.mode))
 }
 
@@ -90,8 +124,19 @@ fn roster(status: &GroupStatus, overview: &Overview, config: &Config) -> Roster 
     }
 }
 
-/// Keeps to the node that answered first. It is the nearest, and so outlives the loss of another region.
-pub(crate) async fn follow(group: Arc<Group>) {
+/// Not `async`, because `follow` leads here.
+pub(crate) fn spawn_for_relative(group: Arc<Group>) -> JoinHandle<()> {
+    group.shared.clone().spawn("discovery", follow(group, false))
+}
+
+/// Keeps to the node that answered first. It is the nearest, and so outlives the loss of another region. A configured
+/// name also learns where it leads.
+pub(crate) async fn follow(group: Arc<Group>, is_configured: bool) {
+    let on_route = |route: &Route| {
+        if is_configured {
+            group.set_route(route);
+        }
+    };
     let mut logged_mode = None;
     let mut nearest = 0..0;
     for round in 0_u64.. {
@@ -100,7 +145,11 @@ pub(crate) async fn follow(group: Arc<Group>) {
             nearest = 0..settings.nodes.len();
         }
         let asked = std::mem::take(&mut nearest);
-        match ask_all(&settings.nodes[asked.clone()], &settings.config, &group.name).await {
+        match ask_each(&settings.nodes[asked.clone()], &settings.config, &group.name, &on_route).await {
+            _ if !group.is_needed() => {
+                sleep(INTERVAL).await;
+                continue;
+            }
             Ok((roster, mode, index)) => {
                 nearest = asked.start + index..asked.start + index + 1;
                 if logged_mode.replace(mode) != Some(mode) {
@@ -125,6 +174,9 @@ pub(crate) async fn follow(group: Arc<Group>) {
             }
         }
         let has_primary = group.topology().ready().is_some();
+        if group.destination().is_some() {
+            sleep(INTERVAL / 2).await;
+        }
         sleep(if has_primary { HEARTBEAT } else { INTERVAL / 4 }).await;
         // Sessions log in at the failover candidate as soon as the primary is suspect, and it may have just changed.
         let _ = timeout(INTERVAL, group.until(|topology| topology.ready().is_none())).await;

@@ -3,6 +3,7 @@
 use crate::config::GroupConfig;
 use crate::control::{self, Instance};
 use crate::doubts::Doubts;
+use crate::family::Family;
 use crate::peers::Peers;
 use crate::pool::Line;
 use crate::statistics::Statistics;
@@ -38,7 +39,10 @@ pub(crate) enum Section {
 }
 
 pub(crate) struct Group {
+    /// A group that a name leads to once more may have another database by then.
+    pub id: u64,
     pub name: GroupName,
+    pub family: Arc<Family>,
     pub shared: Arc<Shared>,
     /// Tells sessions to look at the topology again.
     pub changes: watch::Sender<()>,
@@ -59,7 +63,9 @@ pub(crate) struct Group {
 impl Group {
     pub fn new(shared: Arc<Shared>, name: GroupName, section: Section) -> Group {
         Group {
+            id: rand::random(),
             name,
+            family: Arc::default(),
             shared,
             changes: watch::Sender::new(()),
             doubts: Doubts::default(),
@@ -73,6 +79,11 @@ impl Group {
             instances: Mutex::default(),
             writes: Mutex::default(),
         }
+    }
+
+    /// Another group for the same ports.
+    pub fn relative(&self, name: GroupName) -> Group {
+        Group { family: self.family.clone(), ..Group::new(self.shared.clone(), name, self.section) }
     }
 
     /// Whether commits in this database may reach other regions, even if the configuration lists no union.
@@ -99,9 +110,13 @@ impl Group {
     /// Closes all its connections, unless it has ports of its own.
     pub fn leave_union(&self) {
         if let Section::Unions(_) = self.section {
-            self.update(|topology| topology.set_roster(Roster::default(), now()));
-            self.instances.locked().clear();
+            self.forget_instances();
         }
+    }
+
+    pub fn forget_instances(&self) {
+        self.update(|topology| topology.set_roster(Roster::default(), now()));
+        self.instances.locked().clear();
     }
 
     pub fn topology(&self) -> MutexGuard<'_, Topology> {
@@ -116,6 +131,9 @@ impl Group {
         drop(topology);
         if has_changed {
             self.changes.send_replace(());
+            if self.family.is_used() {
+                self.family.review();
+            }
         }
     }
 

@@ -42,7 +42,14 @@ impl ProxySite {
     pub fn all_groups(&self) -> Vec<Arc<Group>> {
         let members = self.unions.iter().flat_map(|union| union.groups());
         let others = members.filter(|member| !self.groups.iter().any(|group| group.name == member.name));
-        self.groups.iter().cloned().chain(others).collect()
+        let mut groups: Vec<Arc<Group>> = Vec::new();
+        // Two names can lead to one group after a migration.
+        for group in self.groups.iter().map(Group::current).chain(others) {
+            if groups.iter().all(|other| other.name != group.name) {
+                groups.push(group);
+            }
+        }
+        groups
     }
 
     fn is_healthy(&self) -> bool {
@@ -57,7 +64,7 @@ impl ProxySite {
     pub fn is_serving(&self) -> bool {
         let targets = self.unions.iter().filter_map(|union| union.target(Port::Local));
         !self.shared.is_draining()
-            && self.groups.iter().cloned().chain(targets).any(|group| {
+            && self.groups.iter().map(Group::current).chain(targets).any(|group| {
                 let hold = group.config().hold();
                 let can_check_passwords = group.instances().iter().any(|instance| instance.is_connected());
                 let can_connect = group

@@ -10,6 +10,7 @@ mod config;
 mod control;
 mod discovery;
 mod doubts;
+mod family;
 mod generation;
 mod group;
 mod hba;
@@ -380,7 +381,7 @@ impl Proxy {
     /// Learns the instances from the nodes from now on.
     fn follow_nodes(&self) {
         for group in self.site.groups.iter() {
-            self.site.shared.spawn("discovery", discovery::follow(group.clone()));
+            self.site.shared.spawn("discovery", discovery::follow(group.clone(), true));
         }
         for union in &self.site.unions {
             self.site.shared.spawn("discovery", union.clone().follow_nodes());
@@ -430,8 +431,8 @@ impl Proxy {
         }
         let settings = Arc::new(Settings::load(config, nodes)?);
         *shared.settings.locked() = settings.clone();
-        for group in self.site.groups.iter() {
-            group.peers.configure(group, &settings.config.peers);
+        for group in self.site.groups.iter().flat_map(Group::with_relatives) {
+            group.peers.configure(&group, &settings.config.peers);
             group.changes.send_replace(());
         }
         self.revocations = discovery::revocations(shared);
@@ -451,6 +452,7 @@ impl Proxy {
         tracing::info!("shutting down; sessions left: {}", shared.sessions.len());
         shared.is_draining.store(true, Ordering::Relaxed);
         self.site.all_groups().iter().for_each(|group| group.changes.send_replace(()));
+        self.site.groups.iter().for_each(|group| group.family.review());
         shared.sessions.close();
         if tokio::time::timeout(DRAIN_TIME, shared.sessions.wait()).await.is_err() {
             tracing::warn!("closing {} sessions that are still in a transaction", shared.sessions.len());
@@ -510,7 +512,7 @@ async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Grou
             },
         };
         let (group, port, seat) = match &entrance {
-            Entrance::Group(group, tier) => (group.clone(), *tier, None),
+            Entrance::Group(group, tier) => (group.current(), *tier, None),
             Entrance::Union(seat) => (seat.entrance(), Tier::Strong, Some(seat.clone())),
         };
         samples::measure(&shared, &stream, client.ip().to_canonical());

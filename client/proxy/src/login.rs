@@ -291,7 +291,14 @@ impl Login {
         let tier = Tier::ALL.into_iter().find(|tier| tier.name() == link.welcome.parameter("regent.tier"));
         router.account.tier.get_or_init(|| tier.unwrap_or(self.port).name());
         let scope = self.seat.as_ref().map_or(self.group.name.as_str(), Seat::union_name);
-        let admitted = Arc::new(classes.admit(scope, self.seat.is_some(), &router.account, link, standing));
+        let admitted = Arc::new(classes.admit(
+            scope,
+            &router.group,
+            self.seat.is_some(),
+            &router.account,
+            link,
+            standing,
+        ));
         if let Some(mut last) = record {
             *last = Some(admitted.clone());
         }

@@ -174,8 +174,10 @@ pub(crate) async fn answer(peer: &mut Wire, groups: &[Arc<Group>]) -> Result<(),
     let ready = message(b'Z', &[b"I"]);
     peer.send(&ready).await?;
     while let (b'Q', body) = peer.receive().await? {
-        let group = groups.iter().find(|group| group.name.as_str().as_bytes() == split_string(&body).0);
-        let known = group.map_or(Some(Known::default()), |group| group.topology().known(&[]));
+        let all = groups.iter().flat_map(Group::with_relatives);
+        let mut named = all.filter(|group| group.name.as_str().as_bytes() == split_string(&body).0);
+        let known = named.try_fold(Known::default(), |known, group| group.topology().known(&[Some(known)]));
+        drop(named);
         let row = |text: &str| message(b'D', &[&[0, 1], &(text.len() as u32).to_be_bytes(), text.as_bytes()]);
         let rows = match known {
             Some(known) => [known.required, known.shown].map(|position| row(&position.to_string())).concat(),

@@ -122,6 +122,8 @@ impl Router {
     pub async fn find(&mut self, want: Want<'_>) -> Result<Side, Notice> {
         if self.seat.is_some() {
             Box::pin(self.find_region(want)).await
+        } else if self.group.family.is_used() {
+            Box::pin(self.find_in_family(want)).await
         } else {
             self.find_in_group(want).await
         }

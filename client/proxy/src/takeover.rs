@@ -119,7 +119,8 @@ async fn until_ready(site: &ProxySite) {
 
 /// Neither process knows what the other's clients have written, so causal reads go to the primary while both run.
 fn overlap(site: &ProxySite, is_overlapping: bool) {
-    site.groups.iter().for_each(|group| group.topology().overlap(is_overlapping, now()));
+    let groups = site.groups.iter().flat_map(crate::group::Group::with_relatives);
+    groups.for_each(|group| group.topology().overlap(is_overlapping, now()));
 }
 
 /// Takes over from the predecessor, if there is one, and later hands `ports` to a successor.

@@ -39,6 +39,7 @@
 //! | when a commit is acknowledged, and which standbys must have it first | [`log::replication`] |
 //! | the read API | [`leader::forecast`], [`majority::read`] |
 //! | several regions that write the same tables | [`union`] |
+//! | which group takes writes while a database moves | [`migration`] |
 //! | how long a change of primary takes | [`budget`] |
 //! | what is wrong now, and why a primary changed | [`status`], [`explanation`] |
 //! | the proof that the checks can fail | [`mutant`] |
@@ -79,6 +80,7 @@ pub mod leader;
 pub mod log;
 pub mod majority;
 pub mod message;
+pub mod migration;
 pub mod mutant;
 pub mod planned;
 pub mod postgres;

@@ -46,6 +46,14 @@ macro_rules! mutants {
 }
 
 mutants! {
+    // Migrations.
+    FenceUnknownToWitnesses: "A switch is decided although the next primary's witnesses may not know of the fence.",
+    FenceAfterVote: "A switch is decided although a witness may have voted for another primary before the fence.",
+    LeaseAheadOfLog: "A primary opens its gate before it knows what its witnesses have applied.",
+    NewPrimaryLingers: "A primary that opens its gate during a switch takes further commits.",
+    SwitchIgnoresFailover: "A switch is decided on what a former primary has shown.",
+    SwitchLeavesCandidate: "A switch is decided while a failover candidate lacks the last changes.",
+    CalledOffSwitchDecided: "A switch is decided on what was seen in an earlier one.",
     // Durability by transaction and by place.
     NeighborCountsAsRemote: "A standby in the primary's region is enough for a cross-region commit.",
     CrossRegionBeforeInForce: "A cross-region commit is acknowledged while the succession may still be that of async.",

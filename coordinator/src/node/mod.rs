@@ -104,7 +104,14 @@ pub fn listen_to_log() -> (OnChange, LogNews) {
             Change::Applied { outcome: Ok(Applied::Group(name, _)), state, .. } => {
                 let deleted = || state.deleted.get(name).map(|deleted| Arc::new(deleted.last.clone()));
                 if let Some(group) = state.groups.get_shared(name).cloned().or_else(deleted) {
-                    let _ = tell.send(group);
+                    // A step of a migration changes its source too.
+                    let migration =
+                        group.migration.as_ref().filter(|migration| migration.since == group.revision);
+                    let source =
+                        migration.and_then(|migration| state.groups.get_shared(migration.source.as_ref()?));
+                    for group in source.cloned().into_iter().chain([group]) {
+                        let _ = tell.send(group);
+                    }
                 }
             }
             Change::Applied { .. } => {}

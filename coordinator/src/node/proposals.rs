@@ -101,6 +101,7 @@ pub fn subject(command: &Command) -> Subject {
         Command::SetParameters { group, .. } => format!("group {group}: the PostgreSQL parameters change"),
         Command::ChangeUnion { union, .. } => format!("union {union} changes"),
         Command::Repair { group, .. } => format!("a step in a repair of {group}"),
+        Command::Migrate { group, .. } => format!("a step in the migration into {group}"),
         Command::DeleteGroup { group } => format!("group {group} is deleted"),
         Command::FreeName { group, .. } => format!("group {group}: its name can be used again"),
         Command::DropInstance { group, instance, .. } => format!("group {group}: instance {instance} leaves"),

@@ -157,6 +157,7 @@ fn changes(rpc: &str) -> bool {
         "GetUnions",
         "GetUnionRoutes",
         "GetRepairs",
+        "GetMigration",
         "ListBackups",
         "CompareTable",
     ];

@@ -5,13 +5,16 @@ use super::{Reply, patience, stopping};
 use crate::node::{Handle, Knowledge};
 use crate::reads::{ReadError, Reads};
 use crate::watch::{Hub, Watch, WatchError, jumped};
+use futures::TryStreamExt;
 use regent_core::ids::{Epoch, GroupName};
+use regent_core::log::state::State;
+use regent_core::migration::Route;
 use regent_core::time::Time;
 use regent_proto::api::{Assignment, Consistency, PrimaryQuery, Told, WatchQuery};
 use regent_proto::convert::rejection;
 use regent_proto::v1;
 use regent_proto::v1::leadership_server::Leadership;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
+
+type Events = Pin<Box<dyn Stream<Item = Result<v1::WatchEvent, Status>> + Send>>;
 
 #[derive(Clone)]
 pub struct Service {
@@ -36,22 +41,69 @@ impl Leadership for Service {
         let (patience, permit) = (patience(&request), Permit::of(&request)?);
         let query: PrimaryQuery = request.into_inner().try_into()?;
         permit.allow([&query.group])?;
-        Ok(Response::new(self.primary(&query, Instant::now() + patience).await?.into()))
+        let deadline = Instant::now() + patience;
+        let Some(route) = self.routes(&permit).remove(&query.group) else {
+            return Ok(Response::new(self.primary(&query, deadline).await?.into()));
+        };
+        let serving = PrimaryQuery { group: route.serving.clone(), ..query.clone() };
+        Ok(Response::new(renamed(self.primary(&serving, deadline).await?, &query.group, &route).into()))
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchEvent, Status>> + Send>>;
+    type WatchStream = Events;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
         let permit = Permit::of(&request)?;
         let query: WatchQuery = request.into_inner().try_into()?;
         permit.allow(&query.groups)?;
-        let watch = self.hub.watch(&query).map_err(watch_failed)?;
-        let events = events(watch, query, self.stop.clone());
+        let events = self.watch_routed(query, &permit)?;
         Ok(Response::new(Box::pin(futures::StreamExt::take_until(events, self.raft.until_fenced()))))
     }
 }
 
 impl Service {
+    /// Of the names that lead elsewhere, or have done so. An agent means its own group.
+    fn routes(&self, permit: &Permit) -> BTreeMap<GroupName, Route> {
+        let mut routes = self.raft.state().borrow().state.routes.clone();
+        routes.retain(|_, route| route.first > Epoch(0) && permit.allow([]).is_ok());
+        routes
+    }
+
+    /// When a watched name leads to another group, the stream ends, and the watcher comes back.
+    fn watch_routed(&self, mut query: WatchQuery, permit: &Permit) -> Result<Events, Status> {
+        let names = query.groups.clone();
+        let mut log = self.raft.state();
+        let firsts = firsts(&log.borrow().state, &names);
+        let mut streams: Vec<Events> = Vec::new();
+        for (name, route) in self.routes(permit).into_iter().filter(|(name, _)| names.contains(name)) {
+            query.groups.remove(&name);
+            let last = query.from.remove(&name);
+            let from = last.filter(|last| *last >= route.first).map(|last| Epoch(last.0 - route.shift));
+            let serving = WatchQuery {
+                groups: [route.serving.clone()].into(),
+                from: from.map(|from| (route.serving.clone(), from)).into_iter().collect(),
+                awaits_writes: query.awaits_writes,
+            };
+            let watch = self.hub.watch(&serving).map_err(watch_failed)?;
+            let is_news = last.is_some() && from.is_none();
+            streams.push(Box::pin(events(watch, serving, self.stop.clone()).map_ok(move |mut event| {
+                event.jumped.iter_mut().for_each(|epoch| *epoch += route.shift);
+                event.present &= !is_news;
+                if let Some(assignment) = &mut event.assignment {
+                    assignment.group = name.to_string();
+                    assignment.epoch += route.shift;
+                }
+                event
+            })));
+        }
+        if streams.is_empty() || !query.groups.is_empty() {
+            let watch = self.hub.watch(&query).map_err(watch_failed)?;
+            streams.push(Box::pin(events(watch, query, self.stop.clone())));
+        }
+        let rerouted =
+            async move { drop(log.wait_for(|now| self::firsts(&now.state, &names) != firsts).await) };
+        Ok(Box::pin(futures::StreamExt::take_until(futures::stream::select_all(streams), rerouted)))
+    }
+
     async fn primary(&self, query: &PrimaryQuery, deadline: Instant) -> Result<Assignment, Status> {
         let group = &query.group;
         loop {
@@ -94,6 +146,16 @@ impl Service {
         let age: Duration = self.node.ask(look).await.map_err(stopping)?;
         Ok(Assignment { age, ..assignment })
     }
+}
+
+/// They change whenever one of these names leads to another group.
+fn firsts(state: &State, names: &BTreeSet<GroupName>) -> Vec<Epoch> {
+    let routes = state.routes.iter().filter(|(name, route)| names.contains(*name) && route.first > Epoch(0));
+    routes.map(|(_, route)| route.first).collect()
+}
+
+fn renamed(assignment: Assignment, name: &GroupName, route: &Route) -> Assignment {
+    Assignment { group: name.clone(), epoch: route.shown(assignment.epoch), ..assignment }
 }
 
 fn read_failed(error: ReadError) -> Status {

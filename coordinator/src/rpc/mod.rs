@@ -11,6 +11,7 @@ mod guard;
 mod inquiries;
 mod leadership;
 mod maintenance;
+mod migration;
 mod nodes;
 mod parameters;
 mod peer_stream;
@@ -153,6 +154,10 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
     let raft_service = raft.service();
     let revocations = revocations::Service(peers.dialer().tls().cloned());
     let admin = admin::Service { config, node, raft, hub, peers, union_agents, inquiries };
+    regent_runtime::task::auxiliary(
+        "switches of migrations",
+        stop.clone().run_until_cancelled_owned(Box::pin(admin.clone().call_off_switches())),
+    );
     regent_runtime::task::auxiliary(
         "union milestones",
         stop.run_until_cancelled_owned(Box::pin(admin.clone().record_milestones())),

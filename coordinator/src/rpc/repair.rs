@@ -77,6 +77,33 @@ impl Repairs for Service {
         let request = BackupRequest::Take { ticket, is_full: full, takes_over: take_over };
         reply(self.ask_about_backups(self.group(&name("group", group)?)?, request, patience).await?)
     }
+
+    async fn migrate(&self, request: Request<v1::MigrateRequest>) -> Reply<v1::MigrationState> {
+        let permit = Permit::of(&request)?;
+        match self.turn_to(request, |wire| super::migration::read_step(wire, &permit), Peers::repairs).await?
+        {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.migrate(request).await),
+            Turn::Here((group, step), deadline) => reply(self.take_step(group, step, deadline).await?),
+        }
+    }
+
+    async fn get_migration(&self, request: Request<v1::GetMigrationRequest>) -> Reply<v1::MigrationState> {
+        let (patience, permit) = (patience(&request), Permit::of(&request)?);
+        let v1::GetMigrationRequest { group, with_progress } = request.into_inner();
+        let group = self.group(&name("group", group)?)?.name;
+        permit.allow([&group])?;
+        if with_progress {
+            return reply(self.ask_about_migration(&group, json!("progress").to_string(), patience).await?);
+        }
+        reply(self.migration_state(&group, String::new()))
+    }
+
+    async fn operate_migration(&self, request: Request<v1::MigrateRequest>) -> Reply<v1::MigrationState> {
+        Content::take(&request);
+        let patience = patience(&request);
+        let v1::MigrateRequest { group, content } = request.into_inner();
+        reply(self.ask_about_migration(&name("group", group)?, content, patience).await?)
+    }
 }
 
 impl Service {

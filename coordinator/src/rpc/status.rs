@@ -52,6 +52,7 @@ pub fn overview(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Overv
         overview.node_versions.insert(*id, node.version.clone());
     }
     let state = knowledge.state();
+    overview.routes.clone_from(&state.routes);
     for group in groups.iter().filter_map(|name| state.groups.get(name)) {
         let view = knowledge.view.group(&group.name);
         let mut processes = Processes::default();

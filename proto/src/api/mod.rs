@@ -13,7 +13,8 @@ mod view;
 
 pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told, WithRemarks};
 pub use failover::{Divergence, Failover, FailoverPlan, Inquiry, RejoinPlan, VoterQuery};
-pub use overview::{FullHistory, Overview, Processes};
+pub use overview::{FullHistory, MigrationState, Overview, Processes};
+pub use regent_core::migration::Route;
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,

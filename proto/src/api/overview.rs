@@ -4,6 +4,7 @@ use super::{History, Status};
 use regent_core::explanation::Explanation;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::state::{Group, Intervention};
+use regent_core::migration::Route;
 use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::backup::Backups;
 use regent_core::postgres::proxy::Proxy;
@@ -19,6 +20,25 @@ pub struct Overview {
     /// The release of each node, if it is known.
     pub node_versions: BTreeMap<NodeId, String>,
     pub processes: BTreeMap<GroupName, Processes>,
+    /// Where names lead since a migration between groups.
+    pub routes: BTreeMap<GroupName, Route>,
+}
+
+/// A group with its last migration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct MigrationState {
+    pub group: Option<Group>,
+    /// If that is another group.
+    pub source: Option<Group>,
+    /// The answer of an agent, as JSON.
+    pub result: String,
+}
+
+impl MigrationState {
+    pub fn new(group: Option<Group>, source: Option<Group>, result: String) -> MigrationState {
+        MigrationState { group, source, result }
+    }
 }
 
 /// The agents and proxies of a group.
@@ -43,7 +63,12 @@ pub struct Processes {
 
 impl From<Status> for Overview {
     fn from(status: Status) -> Overview {
-        Overview { status, node_versions: BTreeMap::new(), processes: BTreeMap::new() }
+        Overview {
+            status,
+            node_versions: BTreeMap::new(),
+            processes: BTreeMap::new(),
+            routes: BTreeMap::new(),
+        }
     }
 }
 

@@ -149,7 +149,7 @@ view! {
         timeline_base: u32,
         /// The last changes of epoch, oldest first.
         history: Vec<Change> => each,
-    } without recovery, repairs
+    } without recovery, repairs, migration
 }
 
 view! {

@@ -15,6 +15,7 @@ mod group;
 mod hand_over;
 mod intervention;
 mod message;
+mod migration;
 mod node;
 mod overview;
 mod problem;

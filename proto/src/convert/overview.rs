@@ -28,6 +28,7 @@ impl From<Overview> for v1::Status {
                     processes.postgres_versions.get(&instance.name).cloned().unwrap_or_default();
             }
         }
+        wire.routes = overview.routes.into_iter().map(super::migration::wire_route).collect();
         wire
     }
 }
@@ -55,6 +56,8 @@ impl TryFrom<v1::Status> for Overview {
             };
             of_groups.push((versions, of_postgres, rest));
         }
+        let routes =
+            take(&mut wire.routes).into_iter().map(super::migration::route).collect::<Result<_, _>>()?;
         let status = Status::try_from(wire)?;
         let mut processes = BTreeMap::new();
         for (group, (versions, of_postgres, rest)) in status.groups.iter().zip(of_groups) {
@@ -65,7 +68,7 @@ impl TryFrom<v1::Status> for Overview {
                 .insert(group.group.name.clone(), Processes { agent_versions, postgres_versions, ..rest });
         }
         let node_versions = known(status.nodes.iter().map(|node| node.id), of_nodes)?;
-        Ok(Overview { status, node_versions, processes })
+        Ok(Overview { status, node_versions, processes, routes })
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 impl From<Status> for v1::Status {
     fn from(status: Status) -> v1::Status {
         v1::Status {
+            routes: Vec::new(),
             cluster: status.cluster,
             node: status.node.0,
             leader: status.leader.map(|id| id.0),

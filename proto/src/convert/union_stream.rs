@@ -50,6 +50,7 @@ impl From<Topic> for OfNode {
             }
             Topic::Rows { table, rules } => OfNode::Rows(wire_rules(table, rules)),
             Topic::Backups(request) => OfNode::Backups(request),
+            Topic::Migration(request) => OfNode::Migration(request),
         }
     }
 }
@@ -59,6 +60,7 @@ fn read_node(message: v1::ToUnionAgent) -> Result<ToUnionAgent, ConvertError> {
         OfNode::Orders(orders) => return orders.try_into().map(ToUnionAgent::Orders),
         OfNode::Regions(regions) => Topic::Server { regions },
         OfNode::Backups(request) => Topic::Backups(request),
+        OfNode::Migration(request) => Topic::Migration(request),
         OfNode::Table(table) => {
             Topic::Table { table: table_name(table.name)?, rules: rules(table.columns, table.first_claims)? }
         }

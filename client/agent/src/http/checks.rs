@@ -106,6 +106,7 @@ mod tests {
             is_decided: false,
             gate_until: Time::ZERO,
             is_offered: true,
+            is_closed: false,
             is_streaming: true,
             confirms: Confirms::Not,
             lag: Some(Lag { flushed: 1 << 10, replayed: 2 << 20 }),
@@ -147,6 +148,7 @@ mod tests {
             (Health { gate_until: Time::ZERO, ..primary() }, UP.to_owned()),
             // A higher epoch is known.
             (Health { is_decided: false, ..primary() }, UP.to_owned()),
+            (Health { is_closed: true, ..primary() }, format!("{UP} /readiness")),
             (standby(), format!("/replica /read-only /asynchronous /async {UP} /readiness")),
             (
                 Health { confirms: Confirms::Sync, ..standby() },

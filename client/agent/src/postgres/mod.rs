@@ -26,6 +26,7 @@ mod encoding;
 mod error;
 mod files;
 pub(crate) mod fuzz;
+mod migration;
 mod replace;
 mod server;
 mod service;
@@ -95,7 +96,7 @@ pub use synchronous::{Synchronous, at_places, is_own, places, wanted};
 pub use tail::{KeptTail, LostWal};
 pub use takeover::Back;
 pub(crate) use timelines::history_name;
-pub(crate) use union::{DumpRequest, FORMAT_OF_ANY_GATE, Links, Remote, Slot as LinkSlot};
+pub(crate) use union::{DumpRequest, FORMAT_OF_ANY_GATE, Links, Remote, Slot as LinkSlot, dump_statements};
 pub(crate) use unlogged::count_unlogged_relations;
 pub use upstream::UpstreamFacts;
 pub(crate) use upstream::hostaddr;
@@ -106,7 +107,7 @@ pub use wal::stock::Stock;
 use binaries::Binaries;
 use process::Postmaster;
 use session::Session;
-use tool::Tool;
+pub(crate) use tool::{Piped, Tool};
 
 /// From this major version on, logical slots can survive a promotion.
 const FAILOVER_SLOTS_SINCE: u32 = 17;

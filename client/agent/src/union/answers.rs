@@ -17,6 +17,7 @@ const LIMITS: &str =
 pub(super) struct Asked {
     pub server: Arc<Server>,
     pub backups: Desk,
+    pub migrator: Arc<crate::migration::Migrator>,
     pub config: Arc<Config>,
     pub orders: Option<Arc<Orders>>,
 }
@@ -46,6 +47,11 @@ async fn find(asked: &Asked, question: Question) -> Result<Answer, Error> {
                 Err(why) => Answer::Refused(vec![why]),
             }
         }
+        Topic::Migration(request) => asked
+            .migrator
+            .answer(&request)
+            .await
+            .map_or_else(|why| Answer::Refused(vec![why]), Answer::Result),
         Topic::Server { regions } => {
             let facts = asked.server.facts_for_union(&asked.open(name).await?).await?;
             let reasons = facts.refusals(&asked.config.group, regions);

@@ -49,6 +49,7 @@ pub(crate) fn start(
     monitor: Arc<Monitor>,
     configs: watch::Receiver<Arc<Config>>,
     backups: Desk,
+    migrator: Arc<crate::migration::Migrator>,
 ) -> Inbox {
     let (inbox, mut messages) = mpsc::unbounded_channel::<FromNode>();
     let (newest, orders) = watch::channel(None::<Arc<Orders>>);
@@ -80,7 +81,7 @@ pub(crate) fn start(
                         }
                     }
                     ToUnionAgent::Question(number, question) => {
-                        let asked = Asked { server: server.clone(), config: configs.borrow().clone(), orders: newest.borrow().clone(), backups: backups.clone() };
+                        let asked = Asked { server: server.clone(), config: configs.borrow().clone(), orders: newest.borrow().clone(), backups: backups.clone(), migrator: migrator.clone() };
                         let turn = questions.clone().try_acquire_owned();
                         tokio::spawn(async move {
                             let answer = match turn {

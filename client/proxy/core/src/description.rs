@@ -4,6 +4,8 @@ use crate::frame::split_string;
 
 /// OIDs from here on are assigned by each database, so they differ between the regions of a union.
 pub(crate) const FIRST_LOCAL_OID: u32 = 16384;
+/// `oid` and `regtype`, in which drivers read the catalog of types.
+const OID_TYPES: [u32; 2] = [26, 2206];
 /// What follows the name of a column in `RowDescription`.
 const COLUMN_SIZE: usize = 18;
 
@@ -48,6 +50,24 @@ impl Description {
     pub fn expectation(&self, limit: u32) -> Vec<u8> {
         format!("--regent.expect {limit:x} {:x}\0\0\0", self.hash(limit)).into_bytes()
     }
+}
+
+/// For the body of `ParameterDescription`, or the end of a `Parse`.
+pub(crate) fn has_local_parameter(parameters: &[u8]) -> bool {
+    parameters.get(2..).unwrap_or_default().chunks(4).any(|oid| known(oid, FIRST_LOCAL_OID) != oid)
+}
+
+/// Whether a client can learn the OID of a user-defined type from this `RowDescription`, or from its rows.
+pub(crate) fn reveals_local_type(columns: &[u8]) -> bool {
+    let mut rest = columns.get(2..).unwrap_or_default();
+    while let Some((column, next)) = split_string(rest).1.split_at_checked(COLUMN_SIZE) {
+        let oid = u32::from_be_bytes([column[6], column[7], column[8], column[9]]);
+        if oid >= FIRST_LOCAL_OID || OID_TYPES.contains(&oid) {
+            return true;
+        }
+        rest = next;
+    }
+    false
 }
 
 fn known(oid: &[u8], limit: u32) -> &[u8] {

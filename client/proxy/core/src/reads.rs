@@ -113,6 +113,10 @@ impl Topology {
         self.miss_positions(now);
     }
 
+    pub fn is_overlapping(&self) -> bool {
+        self.freshness.is_overlapping
+    }
+
     /// The positions that a causal transaction needs, given the peers' answers. `None` if any of them is unknown.
     pub fn known(&self, peers: &[Option<Known>]) -> Option<Known> {
         let Freshness { required, shown, unknown_until, is_overlapping, .. } = self.freshness;

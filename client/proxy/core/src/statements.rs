@@ -2,7 +2,7 @@
 //! again on whichever server connection first needs it.
 
 use crate::Side;
-use crate::description::{Description, FIRST_LOCAL_OID};
+use crate::description::{Description, FIRST_LOCAL_OID, has_local_parameter};
 use crate::frame::split_string;
 use crate::mutant::{self, Mutant};
 use crate::sql::Kind;
@@ -176,6 +176,8 @@ pub(crate) struct Prepared {
 #[derive(Clone, Default)]
 pub(crate) struct Statements {
     pub texts: Texts,
+    /// The client has sent or got the OID of a user-defined type, which drivers cache.
+    pub knows_local_types: bool,
     entries: BTreeMap<Vec<u8>, Statement>,
     /// How many of the named ones have no text.
     textless: usize,
@@ -255,6 +257,8 @@ impl Statements {
         match step {
             Step::Parse(name, statement) => {
                 self.remove(&name, side);
+                let types = statement.text.as_ref().map(|text| split_string(&text.bytes).1);
+                self.knows_local_types |= types.is_some_and(has_local_parameter);
                 self.textless += usize::from(!name.is_empty() && statement.text.is_none());
                 self.entries.insert(name.clone(), statement);
                 self.mark(&name, side, true);

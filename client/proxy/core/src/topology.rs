@@ -208,6 +208,11 @@ impl Topology {
         }
     }
 
+    /// Whether the primary is ready by its gate's own word, and not only by that of the nodes.
+    pub fn has_open_gate(&self) -> bool {
+        self.ready().and_then(|name| self.observation(name)).is_some_and(|seen| seen.position.is_some())
+    }
+
     /// The likely next primaries, best first.
     pub fn successors(&self) -> impl Iterator<Item = &Name> {
         let candidates = self.roster.candidates.iter().filter(|name| Some(*name) != self.primary());

@@ -1,6 +1,7 @@
 //! Which sessions can share connections, and which logins PostgreSQL has admitted lately.
 
 use super::{Owner, owner};
+use crate::group::Group;
 use crate::now;
 use crate::standing::Standing;
 use crate::upstream::{Account, Link};
@@ -26,8 +27,9 @@ pub(crate) struct Class {
     pub(super) owner: Owner,
     /// Of a new pool, as of the last look at the configuration.
     pub(super) size: AtomicUsize,
-    /// The gate's report of the OIDs of the roles and the database. `None` in a union, whose regions have their own.
-    pub(super) oids: Option<String>,
+    /// The gate's report of the OIDs of the roles and the database, by [`Group::id`]. `None` in a union, whose regions
+    /// have their own.
+    oids: Option<Mutex<HashMap<u64, String>>>,
     /// That of the last login, whose password is the most likely to work.
     pub(super) account: Mutex<Arc<Account>>,
     pub(super) busy: Mutex<BusySessions>,
@@ -55,6 +57,12 @@ pub(crate) struct Classes {
 impl Class {
     pub(super) fn size(&self) -> usize {
         self.size.load(Ordering::Relaxed)
+    }
+
+    /// The copy of a migration can begin again, so only the group that serves sets them.
+    pub(super) fn has_oids(&self, group: &Group, reported: &str) -> bool {
+        let Some(oids) = self.oids.as_ref().filter(|_| group.destination().is_none()) else { return true };
+        oids.locked().entry(group.id).or_insert_with(|| reported.to_owned()) == reported
     }
 
     pub(super) fn key(&self, side: Side) -> Key {
@@ -87,6 +95,7 @@ impl Classes {
     pub fn admit(
         &self,
         scope: &str,
+        group: &Group,
         is_in_union: bool,
         account: &Arc<Account>,
         link: &mut Link,
@@ -104,7 +113,7 @@ impl Classes {
                     id: self.count.fetch_add(1, Ordering::Relaxed) + 1,
                     owner: owner(&account.startup),
                     size: queue.size.into(),
-                    oids: (!is_in_union).then(|| reports[0].to_owned()),
+                    oids: (!is_in_union).then(|| Mutex::new([(group.id, reports[0].to_owned())].into())),
                     account: Mutex::new(account.clone()),
                     busy: Mutex::default(),
                 })

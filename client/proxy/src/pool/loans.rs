@@ -296,9 +296,7 @@ impl Class {
         let opened = Link::open(group, instance, &account, side, None, Some(place)).await;
         latest.expects_scram.store(account.expects_scram.load(Relaxed), Relaxed);
         let mut link = opened?;
-        if link.place.is_some()
-            && self.oids.as_ref().is_some_and(|oids| oids != link.welcome.parameter("regent.pool"))
-        {
+        if link.place.is_some() && !self.has_oids(group, link.welcome.parameter("regent.pool")) {
             link.close();
             return Err(Notice::cannot_move(
                 "Its role or database was replaced, or its default role was revoked.",

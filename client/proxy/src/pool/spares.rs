@@ -61,13 +61,22 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
             class.size.store(config.pool_size_of(&class.owner[0]).unwrap_or(class.size()), Relaxed);
         }
         // A failover needs the candidate for itself.
-        let primary = group.ready_instance().filter(|primary| primary.name != instance.name);
+        let other_side = group.destination();
+        let primary = match &other_side {
+            Some(other) => other.ready_instance(),
+            None => group.ready_instance().filter(|primary| primary.name != instance.name),
+        };
         let Some(primary) = primary.filter(|_| !classes.is_empty() && !is_draining) else { continue };
         let mut totals = BTreeMap::new();
         for class in &classes {
             *totals.entry(&class.owner).or_insert(0) += demand(class, &primary);
         }
-        let is_candidate = group.topology().is_likely_successor(&instance.name);
+        let is_candidate = match other_side {
+            Some(_) => {
+                group.topology().roster().primary.as_ref().is_some_and(|(name, _)| *name == instance.name)
+            }
+            None => group.topology().is_likely_successor(&instance.name),
+        };
         let lacks_spares = is_candidate
             && now() >= resumes
             && classes.iter().any(|class| {
@@ -201,7 +210,7 @@ async fn open_spare(
     delay: Duration,
 ) -> bool {
     sleep(delay).await;
-    if group.topology().ready().is_none() {
+    if group.destination().is_none() && group.topology().ready().is_none() {
         return true;
     }
     place.pool.state.locked().is_cold = true;

@@ -231,10 +231,13 @@ impl Relay {
             return Err(crate::shutting_down("57P01"));
         }
         // Its locks exclude nobody in the port's new region, and it hears no notification from there.
-        if let Some(seat) = &self.router.seat
-            && self.session.is_idle()
+        if self.session.is_idle()
             && let Some(pins) = self.session.pins()
-            && seat.is_displaced()
+            && self
+                .router
+                .seat
+                .as_ref()
+                .map_or_else(|| self.group.destination().is_some(), |seat| seat.is_displaced())
         {
             return Err(Notice::pinned(pins));
         }
@@ -471,17 +474,20 @@ impl Relay {
         }
     }
 
-    /// In a union, the router may have gone to another region.
+    /// The router may have gone to another region of a union, or to the other side of a migration.
     fn follow_router(&mut self, has_server: bool) -> Result<(), Notice> {
-        let Some(seat) = &mut self.router.seat else { return Ok(()) };
         if !Arc::ptr_eq(&self.group, &self.router.group) {
+            if self.router.seat.is_none() {
+                self.session.check_cached_types()?;
+                self.attempt.absent_on = None;
+            }
             self.session.change_region()?;
             self.group = self.router.group.clone();
             self.listing.record.state.locked().group = self.group.name.clone();
             self.presence = Presence::new(self.group.clone(), self.router.account.port);
             self.changes = WatchStream::new(self.group.changes.subscribe());
         }
-        if has_server && let Some(warning) = seat.check_commit() {
+        if has_server && let Some(warning) = self.router.seat.as_mut().and_then(|seat| seat.check_commit()) {
             tracing::warn!(parent: &self.span, "{warning}");
             self.session.set_warning(warning);
         }

@@ -80,7 +80,11 @@ impl Request {
 impl Relay {
     /// For the next request, or for that in flight.
     pub(super) fn parkable(&self) -> Option<Request> {
-        let class = self.router.class.as_ref().filter(|_| self.router.seat.is_none())?;
+        let class = self.router.class.as_ref().filter(|_| {
+            self.router.seat.is_none()
+                && !self.group.family.has_partner()
+                && self.group.destination().is_none()
+        })?;
         let may_run_again =
             self.may_repeat && !(self.session.has_work_in_flight() && self.attempt.has_lost_server);
         let is_first = !self.attempt.was_parked && self.attempt.absent_on.is_none();

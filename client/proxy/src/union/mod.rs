@@ -163,7 +163,7 @@ impl Union {
             let group = Arc::new(Group::new(shared.clone(), name, Section::Unions(self.index)));
             tasks.push(shared.spawn("failure detection", group.clone().tick()));
             tasks.push(shared.spawn("log of changes", statistics::log_changes(group.clone())));
-            tasks.push(shared.spawn("discovery", discovery::follow(group.clone())));
+            tasks.push(shared.spawn("discovery", discovery::follow(group.clone(), false)));
             group
         });
         group.is_in_union.store(true, Relaxed);

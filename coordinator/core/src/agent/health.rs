@@ -4,6 +4,7 @@ use super::Agent;
 use crate::ids::{Epoch, Lsn};
 use crate::log::replication::Mode;
 use crate::message::Role;
+use crate::migration::Writers;
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -32,6 +33,9 @@ pub struct Health {
     pub gate_until: Time,
     /// Whether the instance is in its group, and not tagged `no_load_balance`.
     pub is_offered: bool,
+    /// Whether a migration has left the writes to another group.
+    #[serde(default)]
+    pub is_closed: bool,
     pub is_streaming: bool,
     pub confirms: Confirms,
     /// The lag behind the last position that the primary has reported; `None` before any was heard.
@@ -94,6 +98,7 @@ impl Health {
         let is_standby = is_up && self.role == Role::Standby && self.meets(demands);
         let is_replica = is_standby && self.is_offered;
         match check {
+            _ if self.is_closed && !matches!(check, Check::Up | Check::Liveness | Check::Readiness) => false,
             Check::Primary => is_primary,
             Check::Replica => is_replica,
             Check::ReadOnly => is_primary || is_replica,
@@ -137,6 +142,7 @@ impl Agent {
             is_decided: decisions.own_epoch().is_some(),
             gate_until,
             is_offered: !is_dismissed && !decisions.identity().at.tags.no_load_balance,
+            is_closed: self.group().is_some_and(|group| group.writers() == Writers::None),
             is_streaming: seen.streaming,
             confirms: self.confirms(),
             lag: has_lag.then(|| Lag {

@@ -290,6 +290,11 @@ pub enum Command {
         union: UnionName,
         change: UnionChange,
     },
+    /// Changes the source's record too.
+    Migrate {
+        group: GroupName,
+        step: crate::migration::Step,
+    },
 }
 
 impl Command {
@@ -319,6 +324,7 @@ impl Command {
             | Command::Pause { group, .. }
             | Command::Resume { group, .. }
             | Command::Repair { group, .. }
+            | Command::Migrate { group, .. }
             | Command::SetStopped { group, .. }
             | Command::SetParameters { group, .. }
             | Command::DeleteGroup { group }
@@ -339,6 +345,7 @@ impl Command {
             }
             Command::Recover { .. } | Command::Rejoin { .. } => Level::SIXTH,
             Command::Repair { step, .. } => step.level(),
+            Command::Migrate { .. } => Level::TENTH,
             Command::SetLife { .. } => Level::FOURTH,
             Command::ChangeUnion { change, .. } => change.level(),
             Command::SetNode { .. }

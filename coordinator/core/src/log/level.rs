@@ -37,8 +37,10 @@ impl Level {
     pub const EIGHTH: Level = Level(7);
     /// Commits can be made to survive their region, a local standby can confirm them, and a union can have a bound.
     pub const NINTH: Level = Level(8);
+    /// A database can migrate from one group to another.
+    pub const TENTH: Level = Level(9);
     /// This release.
-    pub const PRESENT: Level = Level::NINTH;
+    pub const PRESENT: Level = Level::TENTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST

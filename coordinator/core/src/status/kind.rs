@@ -182,6 +182,7 @@ kinds! {
     LeaseMarginThin = "lease_margin_thin",
     /// A process still runs a program or library whose file an upgrade has replaced.
     ProgramReplaced = "program_replaced",
+    MigrationStalled = "migration_stalled",
 
     // A group of a union.
     UnionSilent = "union_silent",

@@ -22,6 +22,8 @@ pub enum Topic {
     Operation { operation: Operation, arguments: String },
     /// A [`crate::postgres::backup::request::Request`] as JSON, for a group in a union or not.
     Backups(String),
+    /// A request of `regent migrate` as JSON. It can have a password.
+    Migration(String),
 }
 
 /// The longest result of an operation, in bytes. A longer message would end the stream that the lease needs.

@@ -52,6 +52,7 @@ mod locked_out;
 mod log;
 mod maintenance;
 mod many_groups;
+mod migration;
 mod nodes;
 mod overload;
 mod parameters;

@@ -617,12 +617,18 @@ pub fn group() -> impl Strategy<Value = Group> {
             let (system_id, configuration) = database;
             let (primary, epoch) = primary.unzip();
             let epoch = epoch.unwrap_or_default();
+            let migration = system_id.map(|id: u64| {
+                let phase = regent_core::migration::Phase::ALL[(id % 8) as usize];
+                let source = (id % 3 > 0).then(|| GroupName::clone(&name));
+                Box::new(regent_core::migration::Migration::new(id, source, name.clone(), phase, revision))
+            });
             Group {
                 name,
                 revision,
                 deleted: false,
                 above: Epoch(0),
                 repairs: repairs(revision),
+                migration,
                 first_revision: revision,
                 epoch,
                 primary,

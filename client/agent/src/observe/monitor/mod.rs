@@ -86,6 +86,8 @@ pub(crate) enum About {
     Certificates,
     /// A gate that an upgrade has replaced on disk.
     Gate,
+    /// What keeps a migration from going on.
+    Migration,
     /// A failure of pgBackRest.
     Backup,
     /// The same for reading the repository and renewing its mark.
@@ -124,6 +126,7 @@ impl About {
             About::BackupOlder => ProblemKind::OlderBackupDamaged,
             About::BackupAge => ProblemKind::BackupOverdue,
             About::BackupSharing => ProblemKind::BackupNotShared,
+            About::Migration => ProblemKind::MigrationStalled,
             About::Gate => ProblemKind::ProgramReplaced,
             About::Certificates => ProblemKind::PostgresCertificateExpires,
         }

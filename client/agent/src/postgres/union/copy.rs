@@ -200,7 +200,7 @@ async fn pass_on(
 
 /// Splits a dump of roles or of an empty database at the line ends outside quotes. Any user can put a line that looks like
 /// a statement into a setting of their role, and leaving that line out would turn the quoting around.
-fn statements(mut script: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn statements(mut script: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let is_sql = !script.starts_with("--") && !script.starts_with('\\');
         let mut quote = None;

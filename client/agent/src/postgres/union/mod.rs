@@ -11,6 +11,7 @@ use regent_core::union::{FORMAT, admission};
 use regent_union::{Database, Error};
 use tokio_postgres::error::SqlState;
 
+pub(crate) use copy::statements as dump_statements;
 pub(crate) use dump::DumpRequest;
 pub(crate) use links::{Links, Slot};
 pub(crate) use remote::Remote;

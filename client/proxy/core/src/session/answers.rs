@@ -8,7 +8,7 @@ use crate::frame::{Frame, field, message, split_string};
 use crate::notice::Notice;
 use crate::sql::Kind;
 use crate::statements::Step;
-use crate::{Side, Tier};
+use crate::{Side, Tier, description};
 
 /// Longer answers are passed on before they are complete. The gate's `answers.c` relies on this number.
 const LONGEST_HELD: usize = 16 << 10;
@@ -105,6 +105,8 @@ impl Session {
             b'1' | b'3' if frame.rest == 0 && !self.complete_step() => return None,
             b't' if !self.take_parameter_types(body) && frame.rest == 0 => return None,
             b'T' | b'n' if frame.rest == 0 && !self.take_columns(body) => return None,
+            b't' => self.statements.knows_local_types |= description::has_local_parameter(body),
+            b'T' => self.statements.knows_local_types |= description::reveals_local_type(body),
             b'C' => self.complete_command(split_string(body).0),
             b'G' => self.start_copy(),
             _ => {}

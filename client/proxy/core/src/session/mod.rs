@@ -264,6 +264,16 @@ impl Session {
         self.obstacle().map_or(Ok(()), |pins| Err(Notice::pinned(pins)))
     }
 
+    /// Before it goes on at the other side of a migration, where user-defined types have other OIDs. An error is fatal.
+    pub fn check_cached_types(&self) -> Result<(), Notice> {
+        if !self.statements.knows_local_types {
+            return Ok(());
+        }
+        Err(Notice::cannot_move(
+            "The database has migrated, and the driver may have cached the OIDs of its types.",
+        ))
+    }
+
     /// The next answer has this warning.
     pub fn set_warning(&mut self, warning: Notice) {
         self.warning = Some(warning);

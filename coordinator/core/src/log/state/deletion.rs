@@ -28,6 +28,7 @@ impl State {
             );
             return Err(Rejected::UnionRefuses(reason));
         }
+        self.expect_no_migration(name)?;
         self.forget_removal(name);
         let Some(mut last) = self.groups.remove(name) else { return Err(self.unknown(name)) };
         self.forget_deleted_union(name);

@@ -74,6 +74,8 @@ pub struct Group {
     pub instances: BTreeMap<InstanceName, Instance>,
     #[serde(default, skip_serializing_if = "Repairs::is_unused")]
     pub repairs: Repairs,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Box<crate::migration::Migration>>,
     /// The life of each instance that counts. Without one, each process with the name of the instance does.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lives: BTreeMap<InstanceName, Life>,

@@ -7,6 +7,7 @@ mod group;
 mod intervention;
 mod life;
 mod maintenance;
+mod migration;
 mod parameters;
 mod record;
 mod recovery;
@@ -32,6 +33,7 @@ use crate::log::command::{Command, Node, Terms};
 use crate::log::level::Level;
 use crate::log::replication::check_numbers;
 use crate::majority::quorum::Electorate;
+use crate::migration::Route;
 use crate::mutant::{self, Mutant};
 use crate::process::shared_map::SharedMap;
 use crate::union::Union;
@@ -71,6 +73,9 @@ pub struct State {
     pub level: Level,
     #[serde(default, skip_serializing_if = "Lineage::is_first")]
     pub lineage: Lineage,
+    /// For the names of groups that have been in a migration.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub routes: BTreeMap<GroupName, Route>,
 }
 
 /// What a command has changed.
@@ -107,6 +112,7 @@ impl State {
             unions: SharedMap::new(),
             level: Level::FIRST,
             lineage: Lineage::default(),
+            routes: BTreeMap::new(),
         }
     }
 
@@ -175,6 +181,7 @@ impl State {
                 self.group_mut(group)?.drop_instance(instance, *revision)
             }
             Command::ChangeUnion { union, change } => self.change_union(union, change),
+            Command::Migrate { group, step } => self.migrate(group, step),
         }
     }
 
@@ -274,6 +281,7 @@ impl State {
         if self.groups.contains_key(name) {
             return Err(Rejected::GroupExists(name.clone()));
         }
+        self.expect_unrouted(name)?;
         check_terms(terms)?;
         if electorate.is_empty() {
             return Err(Rejected::BadElectorate { from: Electorate::new(), to: Electorate::new() });
@@ -309,6 +317,7 @@ impl State {
             first: first.cloned(),
             instances: BTreeMap::new(),
             repairs: Default::default(),
+            migration: None,
             lives: BTreeMap::new(),
             removed: BTreeSet::new(),
             stopped: BTreeSet::new(),
@@ -318,6 +327,7 @@ impl State {
             history: Vec::new(),
         };
         self.groups.insert(name.clone(), group);
+        self.route_to_itself(name);
         Ok(Applied::Group(name.clone(), revision))
     }
 

@@ -126,6 +126,7 @@ impl State {
     /// The same, wherever its voting nodes are.
     pub(super) fn joining_region(&self, name: &GroupName) -> Result<RegionName, Rejected> {
         let group = self.group(name)?;
+        self.expect_no_migration(name)?;
         if let Some(union) = self.union_of(name) {
             return refuse(format!(
                 "group {name} is in union {} already, and can be in only one",
