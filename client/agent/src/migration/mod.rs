@@ -195,7 +195,7 @@ impl Migrator {
                 self.restart.notify_one();
             }
             Request::Switch { ticket, since } => {
-                drop(self.switch.send_replace(Some((ticket, Revision(since), Instant::now()))))
+                self.switch.send_replace(Some((ticket, Revision(since), Instant::now())));
             }
             Request::Forget => {
                 if let Some(mut record) = Record::load(&mut home).await? {
