@@ -12,7 +12,9 @@ use regent_chaos::demo::{self, fault::Fault};
 use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
 use regent_chaos::wan::stand_alone as wan;
-use regent_chaos::{check, durability, model, played_agents, race, recovery, sim, union, wrong_builds};
+use regent_chaos::{
+    check, durability, migration, model, played_agents, race, recovery, sim, union, wrong_builds,
+};
 use regent_core::log::replication::{DEFAULT_RPO, Mode, Policy};
 
 use super::{Common, Distances, Output, exit, run_until_stopped, until_told_to_stop};
@@ -42,6 +44,11 @@ pub enum Command {
     Durability(durability::Args),
     /// Runs and interrupts restore, reinit, failover and rejoin among random faults, then follows the status
     Recovery(recovery::Args),
+    /// Tests and measures regent migrate
+    Migrate {
+        #[command(subcommand)]
+        step: migration::Step,
+    },
     /// Judges the record of a run again
     Check(check::Args),
     /// Emulates a network of regions for any programs, with delay, loss and cuts between the regions
@@ -226,6 +233,7 @@ impl Command {
             Command::Union(args) => exit(run_until_stopped(false, Box::pin(union::soak::run(args)))),
             Command::Durability(args) => exit(run_until_stopped(false, Box::pin(durability::run(args)))),
             Command::Recovery(args) => exit(run_until_stopped(false, Box::pin(recovery::run(args)))),
+            Command::Migrate { step } => exit(run_until_stopped(false, Box::pin(migration::run(step)))),
             Command::Sim(args) => exit(sim::run(&args)),
             Command::Model(args) => exit(model::run(&args)),
             Command::Wan(args) => exit(wan::run(&args)),

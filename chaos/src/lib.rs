@@ -7,6 +7,7 @@
 //!   [`pressure`] its processors.
 //! - [`demo`] combines all of these.
 //! - [`union`] has the processes, load and faults for several regions that write the same tables.
+//! - [`migration`] moves a database to another group while clients write.
 //! - [`recovery`] runs and interrupts the commands for disaster recovery at random.
 //! - [`half_dead`] leaves a PostgreSQL half dead, and [`shim`] breaks what the processes rely on.
 //! - [`pgbench`] puts load on a server, and [`wait`] waits for conditions.
@@ -37,6 +38,7 @@ pub mod hostile;
 pub mod invariants;
 #[cfg(feature = "harness")]
 pub mod live;
+pub mod migration;
 #[cfg(feature = "harness")]
 pub mod model;
 #[cfg(feature = "harness")]

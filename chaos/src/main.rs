@@ -10,6 +10,7 @@ use clap::{Parser, Subcommand};
 use regent_chaos::cluster::cleanup;
 use regent_chaos::cluster::topology::RoundTrips;
 use regent_chaos::demo::{self, Plan, fault::Fault};
+use regent_chaos::migration::{self, stage::NewVersion};
 use regent_core::log::replication::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -41,6 +42,11 @@ enum Command {
         /// Instead, two regions with so many nodes: the primary's is lost, an operator fails over, and then back
         #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "1+1", conflicts_with_all = ["union", "mode", "json"])]
         two_regions: Option<demo::two_regions::Nodes>,
+        /// Instead, a running database moves to a group with a newer PostgreSQL; ends by itself
+        #[arg(long, conflicts_with_all = ["edge", "union", "two_regions", "trials", "mode", "json"])]
+        upgrade: bool,
+        #[command(flatten)]
+        new_version: NewVersion,
         #[command(flatten)]
         common: Common,
     },
@@ -95,6 +101,9 @@ fn main() -> ExitCode {
         regent_chaos::cluster::priority::follow_units();
     }
     match command {
+        Command::Demo { upgrade: true, new_version, common, .. } => {
+            exit(run_until_stopped(false, Box::pin(migration::demo::run(common.distances.rtt, new_version))))
+        }
         Command::Demo { two_regions: Some(nodes), common, .. } => exit(run_until_stopped(
             false,
             Box::pin(demo::two_regions::run(nodes, common.distances.rtt.between(0, 1), common.trials)),

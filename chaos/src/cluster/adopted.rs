@@ -101,12 +101,22 @@ impl Cluster {
 pub struct Neighbour {
     pub region: usize,
     pub address: std::net::SocketAddr,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 impl Neighbour {
     /// Makes and starts it. It ends with the cluster.
     pub fn start(cluster: &Cluster, region: usize) -> anyhow::Result<Neighbour> {
+        Neighbour::start_with(cluster, region, "trust", "")
+    }
+
+    /// The same with an authentication method for the network, and further lines of its configuration.
+    pub fn start_with(
+        cluster: &Cluster,
+        region: usize,
+        method: &str,
+        settings: &str,
+    ) -> anyhow::Result<Neighbour> {
         let (dir, address) = (cluster.run.region(region).join("neighbour"), cluster.free_address(region)?);
         let data = dir.display().to_string();
         cluster.run_of_postgres(
@@ -116,11 +126,11 @@ impl Neighbour {
         let network = cluster.network.networks();
         cluster.give(
             &dir.join("pg_hba.conf"),
-            &format!("local all all trust\nhost all all {network} trust\n"),
+            &format!("local all all trust\nhost all all {network} {method}\n"),
         )?;
         let own = format!(
             "listen_addresses = '{}'\nport = {}\nunix_socket_directories = '{data}'\nshared_buffers = 16MB\n\
-             dynamic_shared_memory_type = mmap\nfsync = off\nlogging_collector = off\n",
+             dynamic_shared_memory_type = mmap\nfsync = off\nlogging_collector = off\n{settings}",
             address.ip(),
             address.port(),
         );

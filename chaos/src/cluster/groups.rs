@@ -1,5 +1,6 @@
 //! Further groups, governed by the same nodes. Their agents are [services](super::services).
 
+use std::fmt::Write;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ use anyhow::Context;
 use regent_client::{GroupName, InstanceName, NewGroup, RegionName};
 
 use super::admin::Admin;
+use super::run_dir::Programs;
 use super::services::{Service, ServiceId};
 use super::topology::{GROUP, REGIONS, instance};
 use super::{Cluster, config, processes, superuser};
@@ -23,6 +25,7 @@ pub struct Group {
 }
 
 /// An instance: an agent with its PostgreSQL.
+#[derive(Clone)]
 pub struct Member {
     pub name: String,
     pub region: usize,
@@ -107,13 +110,44 @@ impl Cluster {
         Ok(Member { name, region, addresses, durable: dir.clone(), dir })
     }
 
+    /// Starts the agents of `group` with the PostgreSQL and the gate of `programs`, and with routes to `other`.
+    pub(crate) fn add_routed_agents(
+        &mut self,
+        group: &Group,
+        other: &Group,
+        programs: &Programs,
+    ) -> anyhow::Result<Vec<ServiceId>> {
+        // PostgreSQL's user may not be allowed to read the original.
+        let gate = self.run.program(&group.name).join("regent_gate.so");
+        self.run.make(&self.run.program(&group.name))?;
+        fs::copy(&programs.gate, &gate)
+            .with_context(|| format!("cannot copy {}", programs.gate.display()))?;
+        let mut agents = Vec::new();
+        for member in &group.members {
+            let mut text = self
+                .config_with_certificate(group, member)?
+                .replace(&*self.postgres_bin().to_string_lossy(), &programs.postgres_bin.to_string_lossy())
+                .replace(&*self.run.gate_of(member.region).to_string_lossy(), &gate.to_string_lossy());
+            for instance in &other.members {
+                let address = instance.addresses[member.region];
+                writeln!(text, "\"{}/{}\" = \"{address}\"", other.name, instance.name)?;
+            }
+            agents.push(self.add_agent(member, &text)?);
+        }
+        Ok(agents)
+    }
+
     fn start_agent(&mut self, group: &Group, member: &Member) -> anyhow::Result<()> {
+        self.add_agent(member, &self.config_with_certificate(group, member)?).map(drop)
+    }
+
+    fn config_with_certificate(&self, group: &Group, member: &Member) -> anyhow::Result<String> {
         let tls = self.certificates.issue_agent(
             RegionName::new(REGIONS[member.region])?,
             GroupName::new(group.name.as_str())?,
             InstanceName::new(member.name.as_str())?,
         )?;
-        self.add_agent(member, &self.agent_config(group, member, &config::keys_of(tls))).map(drop)
+        Ok(self.agent_config(group, member, &config::keys_of(tls)))
     }
 
     pub(super) fn add_agent(&mut self, member: &Member, config: &str) -> anyhow::Result<ServiceId> {

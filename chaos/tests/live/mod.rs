@@ -16,6 +16,7 @@ mod inplace;
 mod kernel;
 mod locked_out;
 mod lost;
+mod migration;
 mod modes;
 mod moved;
 mod planned;
