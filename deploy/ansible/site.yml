@@ -65,7 +65,7 @@
     # These come last, because the others have to admit them.
     - name: Set up new hosts
       regent: { step: setup }
-      throttle: "{{ 0 if regent_run.is_first else 1 }}"
+      throttle: "{{ 0 if regent_run.is_parallel | default(false) else 1 }}"
       when: inventory_hostname in regent_run.new and not ansible_check_mode
 
     - name: Add nodes, set the voters, create groups, and wait for the standbys

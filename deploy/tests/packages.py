@@ -509,6 +509,22 @@ def replace_silent_host() -> None:
     settle()
 
 
+def add_second_group() -> None:
+    """Debian 12 has only PostgreSQL 15, so both groups have that."""
+    edit('1i migrate_to = [{ group = "orders2", postgres = 15 }]')
+    play()
+    databases = f"{PSQL.replace('orders.socket', 'orders2.socket -p 5415')} 'SELECT count(*) FROM pg_database'"
+    expect("the second group is empty", on_hosts(databases), ["3"] * 3)
+    expect("another run changes nothing", set(re.findall(r"changed=(\d+)", play())), {"0"})
+    edit("/^migrate_to/d")
+    expect("a group that exists is not dropped", "regent group delete" in play(fails=True), True)
+    admin("regent group delete orders2 --yes")
+    play()
+    left = "pgrep -fc '[/]orders2' || true; cat /var/lib/postgresql/[o]rders2/PG_VERSION"
+    expect("its servers are stopped, and keep their data", on_hosts(left), ["0\n15"] * 3)
+    settle()
+
+
 def archive_all() -> None:
     load = Load("us-west")
     load.finish()
@@ -568,6 +584,7 @@ SECOND_DAY = [
     replace_silent_host,
     drill,
     rebuild,
+    add_second_group,
 ]
 
 

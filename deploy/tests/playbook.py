@@ -30,6 +30,7 @@ class Playbook:
         self.plans = {name: ["keep data", "write agent.toml"] for name in self.nodes}
         self.removed: dict[str, list[str]] = {}
         self.is_empty = False
+        self.is_migrating = False
         self.has_old_backups = True
         self.failing = "no command"
         self.log: list[str] = []
@@ -105,6 +106,8 @@ class Playbook:
         return ["stop regent-agent" for one in certificates if one.startswith("agent")]
 
     def psql(self, sql: str) -> list[str]:
+        if "SQLSTATE" in sql:
+            return ["55000" if self.is_migrating else "00000"]
         if sql != "database.sql":
             return ["t" if self.is_empty else "f"]
         self.log.append(sql)

@@ -313,5 +313,18 @@ class Runs(unittest.TestCase):
         self.lose_all()
         self.expect_refusal("us-east may have it", give_up=1)
 
+    def test_no_sql_runs_in_a_migration_or_on_its_future_target(self) -> None:
+        self.assertNotIn("database.sql", self.playbook.play(regent_is_target=True))
+        self.playbook.is_migrating = True
+        self.assertNotIn("database.sql", self.playbook.play())
+
+    def test_a_rebuild_does_not_give_the_proxies_a_name_that_leads_nowhere(self) -> None:
+        self.lose_all()
+        self.expect_refusal('set group = "orders"', restore="latest", regent_former_group="former")
+
+    def test_an_emptied_primary_of_a_second_group_is_not_set_up(self) -> None:
+        self.playbook.plans["us-east"] = ["enable regent-agent@orders"]
+        self.expect_refusal("is the primary of orders")
+
 
 unittest.main()

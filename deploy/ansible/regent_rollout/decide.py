@@ -55,6 +55,10 @@ class Host:
     def has_work(self) -> bool:
         return bool(self.plan.keys() - {"keep", "note:"})
 
+    def plans_agent(self, verb: str) -> bool:
+        """The agent of a group in `migrate_to` has the unit regent-agent@GROUP."""
+        return any(unit.startswith("regent-agent") for unit in self.plan.get(verb, []))
+
 
 class Problem(NamedTuple):
     """What identifies a problem. Its text changes over time."""

@@ -52,7 +52,7 @@ def has_served(status: Json, new_groups: Collection[str]) -> bool:
 
 
 def is_blank(host: Host) -> bool:
-    return not host.has_database and "regent-agent" in host.plan.get("enable", [])
+    return not host.has_database and host.plans_agent("enable")
 
 
 def has_let_go(status: Json, departures: Collection[Departure]) -> bool:

@@ -47,7 +47,7 @@ class Membership(Task):
             plan = self.variables["hostvars"][name].get("regent_plan")
             if plan is None:
                 raise Stop("A program has left the cluster file, and its removal needs all hosts: leave out --limit.")
-            if is_first and "stop regent-agent" in plan["stops"]:
+            if is_first and any(line.startswith("stop regent-agent") for line in plan["stops"]):
                 raise Stop(f"No host of the file has the database, but {name} may have it. Put it back, and remove it later.")
 
     def leave(self) -> None:
@@ -135,7 +135,7 @@ class Membership(Task):
     def allow_instance(self) -> None:
         """The name of a removed instance is blocked. A host that gets an agent anew may have it again."""
         host = self.inventory[self.name]
-        if host.group and host.instance and "regent-agent" in host.plan.get("enable", []):
+        if host.group and host.instance and host.plans_agent("enable"):
             for group in self.groups():
                 if host.instance in group.get("removed_instances", []):
                     self.change(host.name, "regent", "instance", "allow", host.group, host.instance)

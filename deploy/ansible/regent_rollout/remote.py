@@ -68,6 +68,10 @@ class Remote:
         command = ["runuser", "-u", "postgres", "--", "env", "PGCLIENTENCODING=UTF8", f"PGOPTIONS={UNLOGGED}", *psql]
         return self.execute(f"cd / && {shlex.join(command)}", sql.encode()).splitlines()
 
+    def is_schema_frozen(self) -> bool:
+        """During a migration, the gate refuses even a statement that would change nothing."""
+        return self.psql("\\set ON_ERROR_STOP off\nDROP ROLE IF EXISTS regent_no_such_role;\n\\echo :SQLSTATE") == ["55000"]
+
     def set_up_role(self, role: str, script: str, is_check: bool, is_forced: bool = False) -> list[str]:
         """Runs a script unless it has run. The role's comment records that, and so follows failovers and restores."""
         file = self.directory / script

@@ -27,7 +27,7 @@ class Steps(Membership, rebuild.Rebuild):
         for line in filter(None, lines):
             verb, _, subject = line.partition(" ")
             steps.setdefault(verb, []).append(subject)
-        if "regent-agent" in steps.get("reload", []):
+        if Host(self.name, plan=steps).plans_agent("reload"):
             lines.append("note: PostgreSQL will restart if a changed parameter needs it")
         self.report(self.name, lines)
         return {"steps": steps, **self.plan_removal()}
@@ -57,13 +57,25 @@ class Steps(Membership, rebuild.Rebuild):
         return self.begin_update(status)
 
     def begin_installation(self) -> Json:
+        if len(self.group_names) > 1 and not self.is_union:
+            raise Stop("A new or rebuilt cluster begins with one group: keep only that in the file, and add the other later.")
+        if former := self.own.get("regent_former_group"):
+            raise Stop(f'New nodes do not know the name {former}: set group = "{min(self.group_names)}" in the cluster file.')
         self.progress = Progress(new_groups=sorted(self.group_names))
         self.expect_restorable(set())
         self.expect_removable(is_first=True)
         if not self.is_check:
             self.save()
             self.cluster.remember([])
-        return {"is_first": True, "running": [], "new": list(self.inventory), "question": "", "is_repeated": False}
+        return {
+            "is_first": True,
+            "running": [],
+            "new": list(self.inventory),
+            "question": "",
+            "is_repeated": False,
+            # HOST.GROUP shares its machine, and so apt, with HOST.
+            "is_parallel": not any("." in name for name in self.inventory),
+        }
 
     def begin_update(self, status: Json) -> Json:
         self.expect_removable(is_first=False)
@@ -179,7 +191,7 @@ class Steps(Membership, rebuild.Rebuild):
             if host.has_database or host not in self.hosts:
                 raise Stop(
                     f"Group {host.group} does not exist, but {host.name} may have its data. "
-                    "Run `regent group create` with the last primary as --first."
+                    "Run `regent group create` with the last primary as --first, or after a migration drop it from the file."
                 )
         self.progress.new_groups = sorted({*self.progress.new_groups, *(self.group_names - existing)})
         self.save()
@@ -221,6 +233,12 @@ class Steps(Membership, rebuild.Rebuild):
         if (group := self.own_group()) is None:
             return
         name = group["name"]
+        if self.own.get("regent_is_target"):
+            self.report(self.name, [f"note: {name} gets no roles or databases while the file has an older group"])
+            return
+        if not self.is_union and self.remote.is_schema_frozen():
+            self.report(self.name, [f"note: {name} gets no roles or databases, because a migration has frozen its schema"])
+            return
         self.expect_own_repository(name)
         # A backup has the record that these scripts have run.
         is_restored = name in self.progress.restores

@@ -5,7 +5,6 @@
 #
 # Its output has the form of `setup`'s.
 set -eu
-etc=/etc/regent
 mode=$1 authority=$2
 shift 2
 
@@ -23,11 +22,20 @@ stop_postgres() {
     fail "PostgreSQL has not stopped in two minutes: see $data.log"
 }
 
+# Fails unless the program's directory belongs to this cluster: the address may belong to another machine by now.
+locate() {
+    program=${1%%:*} etc=/etc/regent
+    unit=regent-$program
+    [ "$program" != node ] || unit=regentd
+    # An agent's certificate is agent.GROUP.INSTANCE. A group of `migrate_to` has its own directory and unit.
+    group=$(echo "$1" | cut -d. -f2)
+    if [ "$program" = agent ] && [ -e "$etc/$group/ca.pem" ]; then etc=$etc/$group unit=$unit@$group; fi
+    config=$etc/$program.toml certificate=$etc/${1#*:}
+    [ -e "$etc/ca.pem" ] && ! printf '%s\n' "$authority" | grep -qvxFf "$etc/ca.pem"
+}
+
 # Fails unless this host has the program. With another certificate, it is the successor.
 find_program() {
-    program=${1%%:*} certificate=$etc/${1#*:}
-    config=$etc/$program.toml unit=regent-$program
-    [ "$program" != node ] || unit=regentd
     grep -qsF "$certificate.pem" "$config" || return 1
     data=$(sed -n "s/^data_dir *= *[\"']\(.*[^/]\)\/*[\"'].*/\1/p" "$config")
 }
@@ -57,11 +65,10 @@ clean_up() {
 }
 
 [ "$(id -u)" = 0 ] || fail "run the playbook with --user root, or --become"
-# The address may belong to another machine by now.
-if [ ! -e "$etc/ca.pem" ] || printf '%s\n' "$authority" | grep -qvxFf "$etc/ca.pem"; then exit 0; fi
 # All stop first, because a broken disk may fail what follows.
 for departure; do
-    find_program "$departure" || continue
+    locate "$departure" || continue
+    find_program || continue
     if [ "$program" = node ] && [ -e "$data/identity.json" ] && mountpoint -q "$data" && [ "$mode" = check ]; then
         fail "$data is a mount point, and cannot be set aside for a new node: set [node] data_dir to a directory in it"
     fi
@@ -72,6 +79,7 @@ for departure; do
 done
 [ "$mode" = run ] || exit 0
 for departure; do
-    if find_program "$departure"; then clean_up; fi
+    locate "$departure" || continue
+    if find_program; then clean_up; fi
     rm -f "$certificate.key" "$certificate.pem"
 done

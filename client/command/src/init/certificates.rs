@@ -50,7 +50,7 @@ pub fn issue(authority: &Authority, cluster: &Cluster, previous: Option<&Cluster
 /// Each holder with its host names.
 fn wanted(cluster: &Cluster) -> Result<Vec<(Holder, Vec<String>)>, Failure> {
     let mut wanted = vec![(admin()?, Vec::new())];
-    for host in &cluster.hosts {
+    for host in &cluster.installations {
         for program in host.programs() {
             let mut names = vec![host.address.clone()];
             if program == Program::Proxy {
@@ -99,7 +99,7 @@ pub fn renew(dir: &Path, session: &mut Session<'_>) -> Outcome {
     let authority = Authority::open(&dir.join("pki"))?;
     renew_due(&authority, &cluster, session)?;
     let mut hosts = Vec::new();
-    for host in &cluster.hosts {
+    for host in &cluster.installations {
         let has_changed = copy(&authority, &cluster, host, dir, session)?;
         hosts.push(HostView::new(host, dir, if has_changed { "changed" } else { "unchanged" }));
     }

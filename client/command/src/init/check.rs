@@ -3,7 +3,7 @@
 use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
 use super::departures::Departures;
-use super::{access, databases, edge, overrides, sizing, software, survival};
+use super::{access, databases, edge, overrides, sizing, software, survival, target};
 use ipnet::IpNet;
 use regent_config::{Problem, Problems};
 use regent_core::ids::{BadName, GroupName};
@@ -13,7 +13,7 @@ use regent_pki::{Certificate, Names, name_of};
 use std::collections::BTreeSet;
 
 /// PostgreSQL's socket directory is named after the group, and may have 80 bytes.
-const MAX_GROUP_NAME: usize = 53;
+pub const MAX_GROUP_NAME: usize = 53;
 
 /// `previous` is the file of the last run, and `issued` has the newest certificate of each holder. Returns the
 /// warnings.
@@ -31,7 +31,13 @@ pub fn check(
         check.host(&path, host);
         check.duplicates(&path, host, &cluster.hosts[..index]);
         check.edge(&path, host);
-        check.certificates(&path, host, issued);
+        for own in cluster
+            .installations
+            .iter()
+            .filter(|own| own.name() == host.name() && own.address == host.address)
+        {
+            check.certificates(&path, own, issued);
+        }
     }
     check.layout();
     survival::check(&mut check);
@@ -41,6 +47,7 @@ pub fn check(
     edge::check(&mut check);
     overrides::check(&mut check);
     software::check(&mut check);
+    target::check(&mut check, previous);
     departures.check(&mut check);
     if let Some(previous) = previous {
         check.changes(previous);
@@ -288,8 +295,13 @@ impl Check<'_> {
     fn renamed_hosts(&mut self, previous: &Cluster, issued: &[Certificate]) {
         let cluster = self.cluster;
         let program = Program::Agent;
-        for (index, host) in cluster.hosts.iter().enumerate().filter(|(_, host)| host.runs(program)) {
-            let before = previous.running(program).find(|before| before.address == host.address);
+        for host in cluster.installations.iter().filter(|host| host.runs(program)) {
+            let index = cluster.hosts.iter().position(|own| own.address == host.address).unwrap_or_default();
+            let before = previous.installations.iter().find(|before| {
+                before.runs(program)
+                    && before.address == host.address
+                    && previous.prefix(before) == cluster.prefix(host)
+            });
             let Some(Ok(old)) = before.map(|before| previous.holder(before, program)) else { continue };
             let name = name_of(&old);
             let is_renamed = cluster.holder(host, program).is_ok_and(|new| name_of(&new) != name);
@@ -305,8 +317,11 @@ impl Check<'_> {
 
     fn changes(&mut self, previous: &Cluster) {
         let cluster = self.cluster;
+        // Once the first group is gone, `group` is only the name that the proxies ask for.
+        let is_alias =
+            cluster.first_postgres.is_none() && previous.groups().any(|(name, _)| *name == cluster.group);
         for (key, has_changed) in [
-            ("group", cluster.group != previous.group),
+            ("group", cluster.group != previous.group && !is_alias),
             ("layout", (cluster.layout == Layout::Union) != (previous.layout == Layout::Union)),
         ] {
             if has_changed {

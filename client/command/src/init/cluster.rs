@@ -6,6 +6,7 @@ use super::databases::{Database, Role};
 use super::drill;
 use super::edge::{Dns, Purge};
 use super::sizing::Memory;
+use super::target::Target;
 use ipnet::IpNet;
 use regent_config::{Document, Examples, Places, Problem, Problems, decode};
 use regent_core::ids::{BadName, GroupName, InstanceName, NodeId, RegionName};
@@ -30,6 +31,9 @@ const EXAMPLES: Examples = &[
     ("hosts.region", "\"us-east\""),
     ("hosts.address", "\"10.1.0.10\""),
     ("hosts.node", "1"),
+    ("migrate_to", "[[migrate_to]] with group = \"orders18\" and postgres = 18"),
+    ("migrate_to.group", "\"orders18\""),
+    ("migrate_to.postgres", "18"),
     ("roles", "[[roles]] with name = \"app\""),
     ("roles.name", "\"app\""),
     ("databases", "[[databases]] with name = \"shop\" and owner = \"app\""),
@@ -47,9 +51,16 @@ const EXAMPLES: Examples = &[
 pub struct Cluster {
     #[serde(rename = "cluster")]
     pub name: String,
-    /// In a union, the prefix of each region's group.
+    /// In a union, the prefix of each region's group. After a migration, the name that still leads to the new group.
     pub group: GroupName,
+    /// The major version of `group`. Without it, that group has no servers any more.
+    #[serde(rename = "postgres")]
+    pub first_postgres: Option<u32>,
+    /// The major version of the oldest group.
+    #[serde(skip)]
     pub postgres: u32,
+    #[serde(default)]
+    pub migrate_to: Vec<Target>,
     #[serde(deserialize_with = "regent_config::list")]
     pub networks: Vec<String>,
     #[serde(default)]
@@ -59,6 +70,9 @@ pub struct Cluster {
     #[serde(default)]
     pub local_sync: bool,
     pub hosts: Vec<Host>,
+    /// What gets a `setup`: the hosts, and then one for each agent of `migrate_to`.
+    #[serde(skip)]
+    pub installations: Vec<Host>,
     pub memory: Option<Memory>,
     pub max_connections: Option<u64>,
     pub pool_size: Option<u64>,
@@ -114,7 +128,7 @@ pub enum Layout {
     Union,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Host {
     name: Option<String>,
@@ -126,6 +140,9 @@ pub struct Host {
     /// Makes this host an edge that streams from the named one.
     pub edge_of: Option<String>,
     pub memory: Option<Memory>,
+    /// Only in [`Cluster::installations`]: this is the host's agent for that group.
+    #[serde(skip)]
+    pub target: Option<Target>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -176,6 +193,14 @@ impl Host {
         self.name.as_deref().unwrap_or(self.region.as_str())
     }
 
+    /// Unique among the installations, because names have no dots.
+    pub fn label(&self) -> String {
+        match &self.target {
+            Some(target) => format!("{}.{}", self.name(), target.group),
+            None => self.name().to_owned(),
+        }
+    }
+
     pub fn runs(&self, program: Program) -> bool {
         match program {
             Program::Node => self.node.is_some(),
@@ -196,7 +221,7 @@ impl Host {
     }
 
     pub fn directory(&self, output: &Path) -> PathBuf {
-        output.join("hosts").join(self.name())
+        output.join("hosts").join(self.label())
     }
 
     pub fn ip(&self) -> Option<IpAddr> {
@@ -242,7 +267,34 @@ impl Cluster {
         {
             *address = canonical(address);
         }
+        let oldest = cluster.first_postgres.or(cluster.migrate_to.first().map(|target| target.postgres));
+        let what = "missing. Add it, like postgres = 15";
+        cluster.postgres = oldest.ok_or_else(|| cluster.places.problem("postgres", what))?;
+        cluster.installations = cluster.find_installations();
         Ok(cluster)
+    }
+
+    fn find_installations(&self) -> Vec<Host> {
+        let mut all = self.hosts.clone();
+        if self.first_postgres.is_none() {
+            for host in &mut all {
+                host.run.retain(|service| *service != Service::Postgres);
+            }
+            all.retain(|host| host.programs().next().is_some());
+        }
+        for target in &self.migrate_to {
+            for host in self.running(Program::Agent) {
+                let target = Some(target.clone());
+                all.push(Host { node: None, run: vec![Service::Postgres], target, ..host.clone() });
+            }
+        }
+        all
+    }
+
+    /// The groups that have servers, and the ports of those in `migrate_to`. A union counts as one.
+    pub fn groups(&self) -> impl Iterator<Item = (&GroupName, Option<u16>)> {
+        let first = self.first_postgres.map(|_| (&self.group, None));
+        first.into_iter().chain(self.migrate_to.iter().map(|target| (&target.group, Some(target.port()))))
     }
 
     /// Looks into the tables that are passed on. It ignores case, as PostgreSQL does for parameters.
@@ -292,8 +344,12 @@ impl Cluster {
 
     /// The host of each group's first primary, by group: the first one listed that is no edge.
     pub fn first_primaries(&self) -> BTreeMap<String, &Host> {
+        self.first_primaries_among(&self.hosts)
+    }
+
+    pub fn first_primaries_among<'a>(&self, hosts: &'a [Host]) -> BTreeMap<String, &'a Host> {
         let mut primaries = BTreeMap::new();
-        for host in self.running(Program::Agent).filter(|host| host.edge_of.is_none()) {
+        for host in hosts.iter().filter(|host| host.runs(Program::Agent) && host.edge_of.is_none()) {
             primaries.entry(self.group_of(host)).or_insert(host);
         }
         primaries
@@ -302,12 +358,17 @@ impl Cluster {
     pub fn group_of(&self, host: &Host) -> String {
         match self.layout {
             Layout::Union => format!("{}-{}", self.group, host.region),
-            Layout::Standard | Layout::TwoRegions => self.group.to_string(),
+            Layout::Standard | Layout::TwoRegions => self.prefix(host).to_string(),
         }
     }
 
-    pub fn instance_on(&self, host_name: &str) -> String {
-        format!("{}-{host_name}", self.group)
+    pub fn instance_on(&self, host: &Host) -> String {
+        format!("{}-{}", self.prefix(host), host.name())
+    }
+
+    /// What the names of this host's instance and its peers begin with.
+    pub fn prefix<'a>(&'a self, host: &'a Host) -> &'a GroupName {
+        host.target.as_ref().map_or(&self.group, |target| &target.group)
     }
 
     pub fn postgres_port(&self) -> u16 {
@@ -335,7 +396,7 @@ impl Cluster {
             Program::Agent => Holder::Agent {
                 region,
                 group: GroupName::new(self.group_of(host))?,
-                instance: InstanceName::new(self.instance_on(host.name()))?,
+                instance: InstanceName::new(self.instance_on(host))?,
             },
             Program::Proxy | Program::Dns | Program::Purge => {
                 let got = format!("{}-{}", program.name(), host.name());

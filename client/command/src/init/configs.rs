@@ -4,6 +4,7 @@
 use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
 use super::departures::Departures;
+use super::target::Target;
 use super::{access, edge, sizing};
 use toml_edit::{DocumentMut, Item, TableLike, TomlError};
 
@@ -47,7 +48,10 @@ tls_key = "/etc/regent/{certificate}.key"
     if program == Program::Purge {
         edge::complete_purger(&mut document);
     }
-    Ok(document.to_string())
+    Ok(match &host.target {
+        Some(target) => target.adapt_config(cluster, document, certificate),
+        None => document.to_string(),
+    })
 }
 
 fn merge(base: &mut dyn TableLike, overrides: &dyn TableLike) {
@@ -93,7 +97,7 @@ peers = {peers}
 }
 
 fn agent(cluster: &Cluster, departures: &Departures, host: &Host, certificate: &str) -> String {
-    let port = cluster.postgres_port();
+    let port = host.target.as_ref().map_or(cluster.postgres_port(), Target::port);
     let is_union = cluster.layout == Layout::Union;
     let mut text = format!(
         r#"
@@ -113,7 +117,7 @@ replication_password_file = "/etc/regent/replication.password"
 upstream_parameters = {VERIFIED}
 "#,
         group = cluster.group_of(host),
-        instance = cluster.instance_on(host.name()),
+        instance = cluster.instance_on(host),
         nodes = node_list(cluster, Program::Agent),
         listen = if host.ip().is_some() { host.address.as_str() } else { "*" },
         advertise = host.endpoint(port),
@@ -132,7 +136,8 @@ ssl_key_file = "/etc/regent/{certificate}.key"
 "#
     );
     // Subscribers may have come to rely on it, and PostgreSQL does not start below it with a logical slot.
-    if is_union || cluster.has(Program::Purge) || departures.has(Program::Purge) {
+    let has_migration = !cluster.migrate_to.is_empty() || departures.has_other_group(cluster.group.as_str());
+    if is_union || has_migration || cluster.has(Program::Purge) || departures.has(Program::Purge) {
         text += "wal_level = \"logical\"\n";
     }
     if cluster
@@ -145,8 +150,10 @@ ssl_key_file = "/etc/regent/{certificate}.key"
     }
     text += &sizing::parameters(cluster, host);
     if let Some(upstream) = &host.edge_of {
-        text +=
-            &format!("\n[tags]\nno_promote = true\nreplicate_from = \"{}\"\n", cluster.instance_on(upstream));
+        text += &format!(
+            "\n[tags]\nno_promote = true\nreplicate_from = \"{}-{upstream}\"\n",
+            cluster.prefix(host)
+        );
     }
     text.extend(cluster.backup.iter().map(Backup::agent_table));
     text

@@ -39,7 +39,7 @@ impl Departure {
             certificate: cluster.certificate(host, program).map_err(invalid)?,
             node: host.node.filter(|_| program == Program::Node),
             group: is_agent.then(|| cluster.group_of(host)),
-            instance: is_agent.then(|| cluster.instance_on(host.name())),
+            instance: is_agent.then(|| cluster.instance_on(host)),
             is_given_up: false,
             is_done: false,
         })
@@ -84,6 +84,10 @@ impl Departures {
         self.0.iter().any(|one| one.program == program.name())
     }
 
+    pub fn has_other_group(&self, own: &str) -> bool {
+        self.0.iter().any(|one| one.group.as_ref().is_some_and(|group| group != own))
+    }
+
     pub fn check(&self, check: &mut Check<'_>) {
         let cluster = check.cluster;
         for (index, host) in cluster.hosts.iter().enumerate() {
@@ -101,5 +105,5 @@ impl Departures {
 }
 
 fn programs(cluster: &Cluster) -> impl Iterator<Item = (&Host, Program)> {
-    cluster.hosts.iter().flat_map(|host| host.programs().map(move |program| (host, program)))
+    cluster.installations.iter().flat_map(|host| host.programs().map(move |program| (host, program)))
 }

@@ -96,6 +96,12 @@ fn combine(original: &Cluster, original_file: &Path, own: &DocumentMut) -> Docum
             all[key] = item.clone();
         }
     }
+    // It restores the oldest group, under that group's own name.
+    if let (None, Some(target)) = (original.first_postgres, original.migrate_to.first()) {
+        all["group"] = value(target.group.as_str());
+        all["postgres"] = value(i64::from(target.postgres));
+        all["extension_packages"] = value(Value::from_iter(target.extension_packages(original)));
+    }
     for key in ["s3_secret_file", "s3_ca_file"] {
         if let Some(path) = original.setting(&["backup", key]) {
             let path = original_file.parent().unwrap_or(Path::new(".")).join(path);

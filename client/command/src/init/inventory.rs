@@ -3,19 +3,25 @@
 
 use super::cluster::{Cluster, Host, Program};
 use super::departures::{Departure, Departures};
+use super::target::Target;
 use regent_config::HttpListen;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The group `regent_removed` has the machines that have left the file. `regent_departures` names the certificates of
 /// the programs that the playbook has to stop on a host.
 pub fn ansible(cluster: &Cluster, departures: &Departures) -> String {
     let mut hosts = BTreeMap::new();
-    for host in &cluster.hosts {
+    let mut addresses = BTreeSet::new();
+    for host in &cluster.installations {
+        // Only one installation of a machine stops what has left.
+        let is_first = addresses.insert(&host.address);
         let mut variables = host_variables(cluster, host);
-        let own = departures.pending().filter(|one| one.address == host.address || one.host == host.name());
+        let own = departures
+            .pending()
+            .filter(|one| is_first && (one.address == host.address || one.host == host.name()));
         variables["regent_departures"] = own.map(|one| one.certificate.as_str()).collect();
-        hosts.insert(host.name(), variables);
+        hosts.insert(host.label(), variables);
     }
     let mut machines: BTreeMap<&str, Vec<&Departure>> = BTreeMap::new();
     for one in departures.pending().filter(|one| cluster.hosts.iter().all(|host| host.address != one.address))
@@ -31,7 +37,10 @@ pub fn ansible(cluster: &Cluster, departures: &Departures) -> String {
         let certificates: Value = own.iter().map(|one| one.certificate.as_str()).collect();
         removed.insert(name, json!({ "ansible_host": address, "regent_departures": certificates }));
     }
-    let variables = json!({ "regent_layout": cluster.layout });
+    let mut variables = json!({ "regent_layout": cluster.layout });
+    if cluster.groups().all(|(name, _)| *name != cluster.group) {
+        variables["regent_former_group"] = cluster.group.as_str().into();
+    }
     let groups = json!({
         "regent": { "vars": variables, "hosts": hosts },
         "regent_removed": { "vars": variables, "hosts": removed },
@@ -46,15 +55,19 @@ fn host_variables(cluster: &Cluster, host: &Host) -> Value {
     }
     if host.runs(Program::Agent) {
         variables["regent_group"] = cluster.group_of(host).into();
-        variables["regent_instance"] = cluster.instance_on(host.name()).into();
+        variables["regent_instance"] = cluster.instance_on(host).into();
+    }
+    if host.target.is_some() && cluster.groups().skip(1).any(|(name, _)| name == cluster.prefix(host)) {
+        variables["regent_is_target"] = true.into();
     }
     variables
 }
 
 /// For `file_sd_configs`, with the labels that the alerts need.
 pub fn prometheus(cluster: &Cluster) -> String {
-    let entries = cluster.hosts.iter().map(|host| {
+    let entries = cluster.installations.iter().map(|host| {
         let ports = host.programs().filter_map(|program| metrics_port(cluster, program));
+        let ports = ports.map(|port| host.target.as_ref().map_or(port, Target::http_port));
         json!({
             "labels": { "cluster": cluster.name, "region": host.region },
             "targets": ports.map(|port| host.endpoint(port)).collect::<Vec<_>>(),

@@ -5,6 +5,7 @@
 //! applied.toml      the cluster file of the last complete run
 //! departures.json   the programs that have left the file, for the playbook to remove
 //! hosts/NAME/       `setup` and `etc/` for one host
+//! hosts/NAME.GROUP/ the same for its agent of a group in `migrate_to`
 //! admin.env, create-groups, proxy-role.sql, database.sql, purge.sql, inventory.json, prometheus-targets.json
 //! ```
 //!
@@ -27,6 +28,7 @@ mod secrets;
 mod sizing;
 mod software;
 mod survival;
+mod target;
 
 pub use certificates::renew;
 
@@ -52,7 +54,7 @@ const EXECUTABLE: u32 = 0o700;
 
 #[derive(Serialize)]
 struct HostView<'a> {
-    name: &'a str,
+    name: String,
     address: &'a str,
     programs: Vec<&'static str>,
     directory: PathBuf,
@@ -64,7 +66,7 @@ impl<'a> HostView<'a> {
     fn new(host: &'a Host, dir: &Path, state: &'static str) -> HostView<'a> {
         let programs = host.programs().map(Program::name).collect();
         HostView {
-            name: host.name(),
+            name: host.label(),
             address: &host.address,
             programs,
             directory: host.directory(dir),
@@ -78,15 +80,17 @@ pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outc
     let suffix = if cluster.is_drill { "-drill" } else { "" };
     let dir = dir.unwrap_or_else(|| file.with_file_name(format!("{}{suffix}", cluster.name)));
     let output = Output::prepare(&cluster, file, &dir, session)?;
-    let hosts = cluster.hosts.iter().map(|host| output.write_host(host)).collect::<Result<Vec<_>, _>>()?;
+    let hosts =
+        cluster.installations.iter().map(|host| output.write_host(host)).collect::<Result<Vec<_>, _>>()?;
     output.write_admin_files()?;
     if let Some(previous) = &output.previous {
+        let has_same_oldest = cluster.groups().next() == previous.groups().next();
         for (has_changed, key, command) in [
             (cluster.mode != previous.mode, "mode", "group set"),
             (cluster.policy != previous.policy, "policy", "group set"),
             (cluster.local_sync != previous.local_sync, "local_sync", "group set"),
             (cluster.layout != previous.layout, "layout", "group layout"),
-            (cluster.postgres != previous.postgres, "postgres", "upgrade"),
+            (has_same_oldest && cluster.postgres != previous.postgres, "postgres", "upgrade"),
         ] {
             if has_changed {
                 session.remark(&format!(

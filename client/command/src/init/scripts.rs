@@ -8,10 +8,15 @@ use std::path::Path;
 
 pub fn setup(cluster: &Cluster, host: &Host) -> String {
     let programs: Vec<_> = host.programs().map(Program::name).collect();
-    include_str!("setup.sh")
+    let template = include_str!("setup.sh");
+    let (script, major, extensions) = match &host.target {
+        Some(target) => (target.adapt_setup(template), target.postgres, target.extension_packages(cluster)),
+        None => (template.to_owned(), cluster.postgres, cluster.extension_packages.clone()),
+    };
+    script
         .replace("@PROGRAMS@", &programs.join(" "))
-        .replace("@MAJOR@", &cluster.postgres.to_string())
-        .replace("@EXTENSIONS@", &cluster.extension_packages.join(" "))
+        .replace("@MAJOR@", &major.to_string())
+        .replace("@EXTENSIONS@", &extensions.join(" "))
         .replace("@LOCALE@", cluster.locale.as_deref().unwrap_or_default())
         .replace(
             "'@BACKUPS@'",
@@ -37,8 +42,8 @@ export REGENT_TLS_KEY="$REGENT_PKI_DIR/{admin}.key"
 pub fn create_groups(cluster: &Cluster) -> String {
     let mut script =
         "#!/bin/sh\n# Creates the groups that do not exist yet. Load admin.env first.\nset -e\n".to_owned();
-    for (group, host) in cluster.first_primaries() {
-        let first = cluster.instance_on(host.name());
+    for (group, host) in cluster.first_primaries_among(&cluster.installations) {
+        let first = cluster.instance_on(host);
         script += &format!("regent config {group} >/dev/null 2>&1 ||\n");
         script += &format!("    regent group create {group} --first {first} --timeout 60s");
         script.extend(cluster.mode.iter().map(|mode| format!(" --mode {}", quoted(mode))));

@@ -14,6 +14,7 @@ mod fixture;
 mod groups;
 mod init;
 mod init_keys;
+mod init_second;
 mod maintenance;
 mod moment;
 mod pki;
