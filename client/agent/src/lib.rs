@@ -522,8 +522,11 @@ impl Shell {
     /// Comes before the effects, so that no lease is written ahead of the word.
     fn follow_migration(&mut self) {
         let Some(group) = self.agent.group() else { return };
-        let (writers, since) = self.door.step(group, self.lease.read().is_open_at(now().0), now());
-        self.lease.set_writers(writers, since);
+        let is_open = self.lease.read().is_open_at(now().0);
+        if !Door::keeps_word(group, self.lease.writers_since(), is_open) {
+            let (writers, since) = self.door.step(group, is_open, now());
+            self.lease.set_writers(writers, since);
+        }
         self.migrator.set_group(group);
     }
 

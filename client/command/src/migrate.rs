@@ -25,6 +25,8 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(200);
 /// The same step is shown again after this time, with its new figures.
 const REPEAT: Duration = Duration::from_secs(10);
+/// The agent counts a foreign source's late writes again within this time.
+const LATE_COUNT: Duration = Duration::from_secs(2);
 /// How long the end of a migration waits for the agents to remove what it has added.
 const TIDYING: Duration = Duration::from_secs(20);
 
@@ -520,11 +522,22 @@ impl PlannedChange<'_, '_> {
     }
 
     async fn end_migration(&mut self, args: &MigrateArgs, known: &Migration) -> Outcome {
+        let counts_late_writes =
+            args.finish && known.phase == Phase::CutOver && known.source.is_none() && !args.force;
+        if counts_late_writes {
+            sleep(LATE_COUNT).await;
+        }
         let (migration, progress) = self.look_at_migration(known).await?;
-        if args.finish && migration.phase == Phase::CutOver && progress.late_writes > 0 && !args.force {
+        if counts_late_writes && progress.late_writes > 0 {
             return Err(Failure::Refused(format!(
                 "the source has committed {} transactions since the cutover, which the target lacks: carry them over, and add --force",
                 progress.late_writes
+            )));
+        }
+        if counts_late_writes && progress.stage != Stage::Ready && !progress.is_blocked {
+            return Err(Failure::Refused(format!(
+                "it is not known whether the source has taken writes since the cutover: see `regent migrate {}`, or add --force",
+                args.target
             )));
         }
         let (step, plan) = match args.finish {

@@ -375,6 +375,11 @@ impl LeaseFile {
         self.page().migration.store(since.0 << 2 | writers as u64, SeqCst);
     }
 
+    /// The revision of the last [`set_writers`](Self::set_writers), by any run.
+    pub fn writers_since(&self) -> Revision {
+        Revision(self.page().migration.load(SeqCst) >> 2)
+    }
+
     /// Closes the gate. When this returns, every backend that begins a look finds it closed.
     ///
     /// A backend that has just looked may still send its acknowledgement. But the commit that it acknowledges

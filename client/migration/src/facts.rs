@@ -16,6 +16,8 @@ pub struct Server {
     pub can_replicate: bool,
     pub can_signal: bool,
     pub can_subscribe: bool,
+    /// As at some providers, the role `postgres` is no superuser.
+    pub has_ordinary_postgres: bool,
     /// An agent is still removing what an earlier migration has left.
     pub is_tidying: bool,
     pub has_backups: bool,
@@ -71,6 +73,10 @@ pub struct Contents {
     pub materialized: Vec<String>,
     /// The role cannot publish or read them in full.
     pub forbidden: Vec<String>,
+    /// They belong to an extension, and the role cannot publish them.
+    pub unowned: Vec<String>,
+    /// They have a trigger that also fires in an apply worker.
+    pub triggered: Vec<String>,
     /// They have no key, and a column whose type has no equality.
     pub incomparable: Vec<String>,
     /// A generated column is part of what identifies their rows.

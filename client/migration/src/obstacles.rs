@@ -16,6 +16,9 @@ const SHOWN: usize = 8;
 pub enum Kind {
     EmptyUnlogged,
     StaleLargeObjects,
+    StaleExtensionTables,
+    RepeatedTriggers,
+    MergedSuperuser,
     RefreshedViews,
     LostSlots,
     LostSubscriptions,
@@ -169,6 +172,9 @@ impl Sides<'_> {
             "only a superuser can read the roles' passwords",
             remedy,
         );
+        let what = "the role postgres is a superuser on the target, and with it its members and SECURITY DEFINER functions";
+        let is_merged = source.has_ordinary_postgres && !target.has_ordinary_postgres;
+        list.add(is_merged, Some(Kind::MergedSuperuser), what, "give its objects to another role");
         let remedy = "create them again on the target, and let their consumers copy anew";
         list.name(source.slots.clone(), Some(Kind::LostSlots), "replication slots stay behind", remedy);
         let what = "all data goes into the target's default tablespace, also that of";
@@ -218,7 +224,12 @@ impl Sides<'_> {
             names(target.databases.iter().filter(|database| database.can_connect && !database.is_empty()));
         if self.has_former_copy {
             let what = "the target has the copy of an earlier migration, which would be deleted";
-            list.name(used, Some(Kind::ReplacedCopy), what, "save what you need of it");
+            list.name(
+                used,
+                Some(Kind::ReplacedCopy),
+                what,
+                "save what you need of it. Its roles stay, also those that the source has dropped since",
+            );
         } else {
             list.name(
                 used,
@@ -282,6 +293,20 @@ impl Sides<'_> {
             .filter(|_| self.source.version >= STRICT_IDENTITY);
         list.name(generated, None, what, "give them a key without generated columns");
 
+        let what = "these tables of extensions are copied once, and their later changes are lost";
+        list.name(
+            self.relations(|found| &found.unowned),
+            Some(Kind::StaleExtensionTables),
+            what,
+            "let nothing change them",
+        );
+        let what = "triggers that are enabled ALWAYS or REPLICA would fire on both sides, and repeat their writes, on";
+        list.name(
+            self.relations(|found| &found.triggered),
+            Some(Kind::RepeatedTriggers),
+            what,
+            "ALTER TABLE ... ENABLE TRIGGER",
+        );
         let what = "unlogged tables arrive empty";
         list.name(
             self.relations(|found| &found.unlogged),

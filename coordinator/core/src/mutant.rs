@@ -50,6 +50,7 @@ mutants! {
     FenceUnknownToWitnesses: "A switch is decided although the next primary's witnesses may not know of the fence.",
     FenceAfterVote: "A switch is decided although a witness may have voted for another primary before the fence.",
     LeaseAheadOfLog: "A primary opens its gate before it knows what its witnesses have applied.",
+    RestartLiftsFence: "An agent that has restarted reopens a closed gate on the word of a witness that is behind.",
     NewPrimaryLingers: "A primary that opens its gate during a switch takes further commits.",
     SwitchIgnoresFailover: "A switch is decided on what a former primary has shown.",
     SwitchLeavesCandidate: "A switch is decided while a failover candidate lacks the last changes.",

@@ -4,7 +4,7 @@
 //! follower's is taken while its apply worker waits at that mark. So both have exactly the same transactions.
 
 use super::site::{Site, Sql};
-use super::stream::{LOCK_MS, Pair, mark};
+use super::stream::{IS_PUBLISHED, LOCK_MS, Pair, mark};
 use super::survey::TABLES;
 use anyhow::Result;
 use regent_migration::COMMIT_LOCK;
@@ -45,7 +45,7 @@ impl Comparison<'_> {
             "select json_build_object('name', name, 'bytes', pg_table_size(oid), 'condition', condition, 'columns', (
                select coalesce(string_agg(quote_ident(attname), ', ' order by attname), '')
                from pg_attribute where attrelid = t.oid and attnum > 0 and not attisdropped))
-             from ({TABLES}) as t where is_logged and name !~ '^regent_migration[.]' order by name"
+             from ({TABLES}) as t where {IS_PUBLISHED} and name !~ '^regent_migration[.]' order by name"
         )).await?;
         let mut readers = self.sites.map(|site| site.sql(&self.pair.database));
         let mut parts = Vec::new();

@@ -1,15 +1,17 @@
 //! Copies the roles, and each database as of the snapshot of its new slot.
 
+use super::Blocked;
 use super::driver::Driver;
 use super::site::{BACK_ROLE, PSQL, ROLE};
 use super::stream::{self, drop_slots, publish, subscribe, unsubscribe};
 use super::survey::{TABLES, survey};
 use crate::postgres::{Piped, Tool, dump_statements};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
-use regent_migration::Stage;
-use regent_migration::obstacles::Kind;
+use regent_migration::obstacles::{Kind, Sides};
+use regent_migration::{Plan, Stage};
 use regent_union::{identifier, literal};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// Selects no object, which leaves the database itself with its owner, locale, privileges and settings.
@@ -49,16 +51,13 @@ impl Driver<'_> {
         let migrator = self.migrator;
         for pair in &mut self.pairs {
             unsubscribe(&mut pair.writer).await?;
-            publish(&mut pair.writer, &|table| migrator.describe(format!("waiting for a lock on {table}")))
-                .await?;
+            publish(&mut pair.writer, None, &|table| {
+                migrator.describe(format!("waiting for a lock on {table}"))
+            })
+            .await?;
         }
         if self.record.fingerprints.is_empty() {
-            for pair in &mut self.pairs {
-                self.record
-                    .fingerprints
-                    .insert(pair.database.clone(), pair.writer.json(super::FINGERPRINT).await?);
-            }
-            self.save().await?;
+            Box::pin(self.fix_schema()).await?;
         }
         for index in 0..self.pairs.len() {
             self.clear(index).await?;
@@ -76,6 +75,34 @@ impl Driver<'_> {
             pair.follower.run("set synchronous_commit = local; analyze; set synchronous_commit = on").await?;
         }
         self.record.copied_by = Some(processes);
+        self.save().await
+    }
+
+    /// Takes the fingerprints. What has changed since the dry run must be seen here, and all later changes by them.
+    async fn fix_schema(&mut self) -> Result<()> {
+        let mut fingerprints = BTreeMap::new();
+        for pair in &mut self.pairs {
+            fingerprints.insert(pair.database.clone(), pair.writer.json(super::FINGERPRINT).await?);
+            let is_published =
+                stream::publishable(&mut pair.writer).await? == stream::published(&mut pair.writer).await?;
+            ensure!(is_published, "the source's tables have just changed");
+        }
+        let (source, target) = (&survey(&self.source).await?, &survey(&self.target).await?);
+        let Plan { allowed, databases, .. } = &self.record.plan;
+        let (target_name, is_foreign) = (self.migration.target.as_str(), !self.source.is_group);
+        let sides = Sides { source, target, target_name, is_foreign, has_former_copy: false, allowed };
+        let is_new = |kind: Kind| !allowed.contains(&kind) && kind != Kind::OtherSettings;
+        let obstacle = sides.obstacles().into_iter().find(|obstacle| obstacle.kind.is_some_and(is_new));
+        let added = sides.copied().find(|database| !databases.contains(&database.name));
+        if let Some(what) = obstacle
+            .map(|obstacle| obstacle.what)
+            .or(added.map(|database| format!("it has the database {}", database.name)))
+        {
+            bail!(Blocked(format!(
+                "the source has changed since the check: {what}. Run --cancel, and begin again"
+            )));
+        }
+        self.record.fingerprints = fingerprints;
         self.save().await
     }
 
@@ -189,13 +216,6 @@ impl Driver<'_> {
 
         migrator.describe(format!("copying the schema of database {name}"));
         let dump = || self.source.tool("pg_dump", name).args(DUMP).args(["--snapshot", snapshot]);
-        // They read the catalog while the schema is copied.
-        let rest = jobs.iter().flatten().map(|table| format!("--exclude-table-data={table}"));
-        let mut readers = vec![dump().arg("--section=data").args(rest).piped()?];
-        for tables in &jobs {
-            let tables = tables.iter().map(|table| format!("--table={table}"));
-            readers.push(dump().args(["--section=data", "--strict-names"]).args(tables).piped()?);
-        }
         // Backups and rewinds skip a file with this name, and only PostgreSQL's user can read it.
         let file = migrator.server.settings().data_dir.join("pgsql_tmp.migration");
         let schema = dump()
@@ -203,6 +223,14 @@ impl Driver<'_> {
             .arg(&file);
         let database = dump().args(ONLY_DATABASE).arg("--encoding=UTF8");
         let (_, database) = tokio::try_join!(Box::pin(schema.run()), Box::pin(database.run()))?;
+        // They read the catalog while the schema is restored. Before the dumps above, their locks could keep those waiting
+        // behind a TRUNCATE for good.
+        let rest = jobs.iter().flatten().map(|table| format!("--exclude-table-data={table}"));
+        let mut readers = vec![dump().arg("--section=data").args(rest).piped()?];
+        for tables in &jobs {
+            let tables = tables.iter().map(|table| format!("--table={table}"));
+            readers.push(dump().args(["--section=data", "--strict-names"]).args(tables).piped()?);
+        }
         let exists = name == migrator.server.settings().database;
         let script =
             dump_statements(&database.stdout).filter(|one| !exists || !one.starts_with("CREATE DATABASE "));
@@ -220,10 +248,11 @@ impl Driver<'_> {
         tokio::fs::remove_file(&file).await?;
 
         let pair = &mut self.pairs[index];
-        // The dump has the publication, but not the tables of extensions in it.
-        pair.follower.run("drop publication regent_migration").await?;
-        if !self.record.plan.allowed.contains(&Kind::NoWayBack) {
-            publish(&mut pair.follower, &|_| ()).await?;
+        if self.record.plan.allowed.contains(&Kind::NoWayBack) {
+            pair.follower.run("drop publication regent_migration").await?;
+        } else {
+            // The dump has the publication, but not the tables of extensions in it.
+            publish(&mut pair.follower, Some(stream::published(&mut pair.writer).await?), &|_| ()).await?;
             pair.follower
                 .run(&format!("grant connect on database {} to {BACK_ROLE}", identifier(name)))
                 .await?;

@@ -17,6 +17,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A look at the schema reads much of the catalog.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Driver<'a> {
     pub migrator: &'a Migrator,
@@ -32,8 +34,12 @@ pub(super) struct Driver<'a> {
     pub slot_prefix: String,
 }
 
-pub(super) fn slot_prefix(id: u64, is_group: bool) -> String {
-    format!("{}{id}_", if is_group { OWN_SLOTS } else { FOREIGN_SLOTS })
+pub(super) fn slot_prefix(record: &Record, is_group: bool) -> String {
+    if is_group {
+        format!("{OWN_SLOTS}{}_", record.plan.id)
+    } else {
+        format!("{FOREIGN_SLOTS}{:08x}_", record.tag)
+    }
 }
 
 /// Returns after a switch, or when the source has another primary.
@@ -64,7 +70,7 @@ pub(super) async fn lead(migrator: &Migrator) -> Result<()> {
         (None, url) => url.clone().context("the plan has no source")?,
     };
     let source = Site::source(&migrator.server, url, record.plan.password.clone(), state.source.is_some());
-    let slot_prefix = slot_prefix(migration.id, source.is_group);
+    let slot_prefix = slot_prefix(&record, source.is_group);
     let [writer, follower] =
         if migration.phase == Phase::CutOver { [&target, &source] } else { [&source, &target] };
     let pairs = record.plan.databases.iter().enumerate().map(|(index, name)| Pair {
@@ -199,6 +205,7 @@ impl Driver<'_> {
             false => Box::pin(self.lead_forward(group)).await,
         };
         let processes = self.processes().await?;
+        let mut checked = Instant::now();
         loop {
             // The source of a blocked migration is still watched.
             match obstacle.map_err(anyhow::Error::downcast::<Blocked>) {
@@ -220,7 +227,12 @@ impl Driver<'_> {
             {
                 return Ok(());
             }
+            if ticket.is_none() && checked.elapsed() < CHECK_INTERVAL {
+                obstacle = Ok(());
+                continue;
+            }
             obstacle = self.check().await;
+            checked = Instant::now();
             if let (Some(ticket), Ok(()), true) = (ticket, &obstacle, self.has_way_back() || !self.is_back())
             {
                 return self.migrator.settle(ticket, Box::pin(self.switch()).await);

@@ -1,5 +1,5 @@
-//! The fence of a source without a gate: its databases are read-only by default, and its sessions are ended. A session can
-//! override that, so its slots are read afterwards.
+//! The fence of a source without a gate: its databases are read-only by default, its sessions are ended, and the triggers
+//! of `sql/fence.sql` refuse writes. An owner can get around that, so its slots are read afterwards.
 
 use super::site::{Sql, block};
 use anyhow::{Result, ensure};

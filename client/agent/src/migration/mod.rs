@@ -225,6 +225,10 @@ impl Migrator {
         }
     }
 
+    fn is_switch_wanted(&self) -> bool {
+        self.switch.borrow().is_some_and(|(.., at)| at.elapsed() < REQUEST_LIFETIME)
+    }
+
     /// The driver begins again at once either way: until it has, both sides may be closed.
     fn settle(&self, ticket: u64, outcome: Result<()>) -> Result<()> {
         if let Err(error) = outcome {

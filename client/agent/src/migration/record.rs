@@ -1,7 +1,7 @@
 //! What the target's agents know of a migration beyond the log. It is in the database, so the next primary has it.
 
 use super::site::{BACK_ROLE, ROLE, Sql, block};
-use anyhow::Result;
+use anyhow::{Result, bail};
 use regent_migration::Plan;
 use regent_proto::scram;
 use regent_union::literal;
@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     pub plan: Plan,
+    /// Tells its slots from those of other groups at the same foreign server.
+    pub tag: u32,
     pub back_password: String,
     /// The target was seen empty, so all that it has is a copy.
     pub has_begun: bool,
@@ -53,8 +55,12 @@ impl Record {
                 let Plan { url, password, jobs, max_wal, .. } = plan;
                 Record { plan: Plan { url, password, jobs, max_wal, ..record.plan }, ..record }
             }
+            None if plan.databases.is_empty() => {
+                bail!("the migration has no plan yet: run the command again")
+            }
             None => Record {
                 plan,
+                tag: rand::random(),
                 back_password: format!("{:032x}", rand::random::<u128>()),
                 has_begun: false,
                 fingerprints: BTreeMap::new(),

@@ -151,6 +151,7 @@ impl Sql {
             Some(psql) => (psql, String::new()),
             None => {
                 let tool = self.site.tool_at("psql", &self.url).env("PGCLIENTENCODING", "UTF8").args(PSQL);
+                let tool = if self.settings == SETTINGS { tool } else { tool.env("PGOPTIONS", "") };
                 (tool.piped()?, format!("{};\n", self.settings))
             }
         };

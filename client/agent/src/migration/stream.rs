@@ -1,10 +1,12 @@
 //! The publication, the slots and the subscriptions of one database, and the marks that show how far changes have got.
 
-use super::site::{ROLE, Sql};
+use super::site::{ROLE, Sql, block};
 use super::survey::TABLES;
 use anyhow::{Result, bail};
 use regent_migration::url::Url;
 use regent_union::literal;
+use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +19,9 @@ pub(super) const LOCK_MS: u32 = 100;
 /// PostgreSQL starts an apply worker that fails again after 5 s.
 const WORKER_PATIENCE: Duration = Duration::from_secs(20);
 const STEADY_WORKER: Duration = Duration::from_secs(8);
+
+/// For a row `t` of [`TABLES`].
+pub(super) const IS_PUBLISHED: &str = "t.oid in (select prrelid from pg_publication_rel join pg_publication as p on p.oid = prpubid where pubname = 'regent_migration')";
 
 const BOOKKEEPING: &str = "create schema if not exists regent_migration \\;
 create table if not exists regent_migration.marks (id int primary key, value bigint) \\;
@@ -34,32 +39,62 @@ pub(super) struct Pair {
     pub slots: [String; 2],
 }
 
-/// Updates of a published table fail unless its rows can be identified, so that comes first.
-pub(super) async fn publish(sql: &mut Sql, waits_for: &(dyn Fn(&str) + Sync)) -> Result<()> {
+/// What a migration changes in a table until its end.
+#[derive(Deserialize)]
+struct Change {
+    table: String,
+    statement: String,
+    undo: String,
+}
+
+/// The tables that can be published.
+pub(super) async fn publishable(sql: &mut Sql) -> Result<Vec<String>> {
+    sql.rows(&format!(
+        "select name from ({TABLES}) as t where is_logged and is_owned and name !~ '^regent_migration[.](undo|fence)$' order by name"
+    ))
+    .await
+}
+
+pub(super) async fn published(sql: &mut Sql) -> Result<Vec<String>> {
+    sql.rows(&format!("select name from ({TABLES}) as t where {IS_PUBLISHED} order by name")).await
+}
+
+/// Publishes these tables, or all. Updates of a published table fail unless its rows can be identified, so that comes first.
+pub(super) async fn publish(
+    sql: &mut Sql,
+    tables: Option<Vec<String>>,
+    waits_for: &(dyn Fn(&str) + Sync),
+) -> Result<()> {
     sql.run(BOOKKEEPING).await?;
-    let published = format!(
-        "({TABLES}) as t where is_logged and is_owned and name !~ '^regent_migration[.](undo|fence)$'"
-    );
-    let keyless = format!(
-        "select array[name, relreplident::text] from {published} and key is null and relreplident <> 'f'"
-    );
-    for [table, identity] in sql.rows::<[String; 2]>(&keyless).await? {
-        let identity = if identity == "d" { "default" } else { "nothing" };
-        let undo = literal(&format!("alter table if exists only {table} replica identity {identity}"));
+    let tables = if let Some(tables) = tables { tables } else { publishable(sql).await? };
+    let mut changes: Vec<Change> = sql.rows(&format!(
+        "select json_build_object('table', name, 'statement', format('alter table only %s replica identity full', name), 'undo',
+           format('alter table if exists only %s replica identity %s', name, case relreplident when 'd' then 'default' else 'nothing' end))
+         from ({TABLES}) as t where key is null and relreplident <> 'f'"
+    )).await?;
+    changes.retain(|change| tables.contains(&change.table));
+    if !sql.is_group() {
+        changes.extend(sql.json::<Vec<Change>>(include_str!("sql/fence.sql")).await?);
+    }
+    for Change { table, statement, undo } in changes {
         let change = format!(
-            "insert into regent_migration.undo values ({undo}) on conflict do nothing;
-             alter table only {table} replica identity full; set local synchronous_commit = local"
+            "insert into regent_migration.undo values ({}) on conflict do nothing; {statement}; set local synchronous_commit = local",
+            literal(&undo)
         );
         while !sql.try_briefly(&change, LOCK_MS).await? {
             waits_for(&table);
             sleep(Duration::from_secs(1)).await;
         }
     }
-    // Making it anew would look like a schema change.
-    if !sql.value::<bool>("exists (select from pg_publication where pubname = 'regent_migration')").await? {
-        let tables =
-            sql.rows::<String>(&format!("select 'only ' || name from {published}")).await?.join(", ");
-        sql.run(&format!("create publication regent_migration for table {tables}")).await?;
+    sql.run(&block("create publication regent_migration; exception when duplicate_object then null")).await?;
+    let present: BTreeSet<String> = published(sql).await?.into_iter().collect();
+    let missing: Vec<String> = tables
+        .iter()
+        .filter(|table| !present.contains(*table))
+        .map(|table| format!("only {table}"))
+        .collect();
+    if !missing.is_empty() {
+        sql.run(&format!("alter publication regent_migration add table {}", missing.join(", "))).await?;
     }
     Ok(())
 }

@@ -83,7 +83,11 @@ async fn await_standbys(sql: &mut Sql, group: Option<&Group>) -> Result<BTreeSet
 }
 
 /// The writer is closed. Returns the position and the transaction of the last mark.
-async fn hand_over(pair: &mut Pair, fingerprint: Option<&String>) -> Result<(String, u64)> {
+async fn hand_over(
+    pair: &mut Pair,
+    fingerprint: Option<&String>,
+    may_have_large_objects: bool,
+) -> Result<(String, u64)> {
     let (statement, value) = mark();
     let prepared = "exists (select from pg_prepared_xacts where database = current_database())";
     let drain = if pair.writer.is_group() {
@@ -94,9 +98,19 @@ async fn hand_over(pair: &mut Pair, fingerprint: Option<&String>) -> Result<(Str
     let refusal = format!(
         "if {prepared} then raise 'a prepared transaction is open: commit it, or roll it back'; end if"
     );
+    let large = format!(
+        "if not {may_have_large_objects} and exists (select from pg_largeobject_metadata) then
+           raise 'database % has got large objects, which would be lost: remove them, or end the migration', current_database();
+         end if"
+    );
     let last = pair
         .writer
-        .json(&format!("{} \\; {statement}", super::site::block(&format!("{refusal}; {drain}; {refusal}"))))
+        .json(&format!(
+            "{} \\; {statement}",
+            super::site::block(&format!(
+                "set local lock_timeout = 2000; {refusal}; {drain}; {refusal}; {large}"
+            ))
+        ))
         .await?;
     let sequences = format!(
         "{} \\; select current_setting('regent_migration.result')",
@@ -136,11 +150,8 @@ impl Driver<'_> {
         loop {
             let marked = Instant::now();
             let all = try_join_all(self.pairs.iter_mut().map(Pair::catch_up));
-            if timeout(LAG_PATIENCE, all)
-                .await
-                .unwrap_or(Ok(Vec::new()))
-                .is_ok_and(|_| marked.elapsed() < LONGEST_LAG)
-            {
+            timeout(LAG_PATIENCE, all).await.context("the other side is far behind")??;
+            if marked.elapsed() < LONGEST_LAG {
                 break;
             }
             ensure!(
@@ -148,6 +159,11 @@ impl Driver<'_> {
                 "the other side is more than a second behind: try again under less load"
             );
         }
+        ensure!(
+            Some(self.processes().await?) == self.record.compared_by,
+            "a server has restarted since the comparison"
+        );
+        ensure!(self.migrator.is_switch_wanted(), "its command has ended");
         let since = self.migration.since;
         let state = self.client.migrate(&self.migration.target, &Step::Fence { since }).await?;
         let target = state.group.context("the target has been deleted")?;
@@ -181,7 +197,11 @@ impl Driver<'_> {
         let fingerprints = &self.record.fingerprints;
         let handovers = self.pairs.iter_mut().map(|pair| {
             let fingerprint = fingerprints.get(&pair.database).filter(|_| closing.is_none());
-            Box::pin(hand_over(pair, fingerprint))
+            Box::pin(hand_over(
+                pair,
+                fingerprint,
+                self.record.plan.allowed.contains(&Kind::StaleLargeObjects),
+            ))
         });
         let marks = try_join_all(handovers).await?;
         if closing.is_none() {

@@ -53,6 +53,7 @@ pub(super) async fn tidy(migrator: &Migrator) -> Result<()> {
 
 async fn tidy_foreign(migrator: &Migrator, record: Record, migration: &Migration) -> Result<()> {
     migrator.show_record(&record);
+    let prefix = slot_prefix(&record, false);
     let plan = record.plan;
     let (Some(url), Some(first)) = (plan.url, plan.databases.first()) else { return Ok(()) };
     let source = Site::source(&migrator.server, url, plan.password, false);
@@ -60,7 +61,7 @@ async fn tidy_foreign(migrator: &Migrator, record: Record, migration: &Migration
     if migration.phase != Phase::Finished {
         foreign::open(&mut sql, &plan.databases, migration.since.0).await?;
     }
-    drop_slots(&mut sql, &slot_prefix(plan.id, false)).await?;
+    drop_slots(&mut sql, &prefix).await?;
     for name in &plan.databases {
         tidy_database(&mut source.sql(name)).await?;
     }

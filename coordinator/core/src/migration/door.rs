@@ -47,6 +47,12 @@ impl Door {
         group.is_some_and(|group| group.revision >= self.heard) || mutant::on(Mutant::LeaseAheadOfLog)
     }
 
+    /// Whether the gate's word must stay. `written` is its revision, and an earlier run's lease may still hold. The first
+    /// witness that a new run hears can be behind that.
+    pub fn keeps_word(group: &Group, written: Revision, is_open: bool) -> bool {
+        is_open && group.revision < written && !mutant::on(Mutant::RestartLiftsFence)
+    }
+
     /// The word for the gate, and the revision of its phase. Write it before any lease that follows. `is_open` says
     /// whether the gate has a lease now.
     pub fn step(&mut self, group: &Group, is_open: bool, now: Time) -> (Writers, Revision) {

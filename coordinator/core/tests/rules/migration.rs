@@ -125,6 +125,8 @@ fn a_new_primary_waits_for_the_log_of_its_voters_and_opens_closed() {
     door.hear(&decided(source, 2, "b", 2));
     assert!(!door.may_open(Some(&before)));
     assert!(door.may_open(Some(source)));
+    assert!(Door::keeps_word(&before, source.revision, true), "after a restart of the agent");
+    assert!(!Door::keeps_word(source, source.revision, true));
     assert_eq!(door.step(source, false, Time::ZERO).0, Writers::None);
 }
 

@@ -41,6 +41,8 @@ select json_build_object(
     union all select oid::regclass::text from pg_class
     where case when relkind = 'S' and relpersistence <> 't' then not has_sequence_privilege(oid, 'select') end
     order by 1 limit 9),
+  'unowned', array(select name from tables where is_of_extension and not is_owned order by 1 limit 9),
+  'triggered', array(select distinct tgrelid::regclass::text from pg_trigger where tgenabled in ('A', 'R') order by 1 limit 9),
   'incomparable', array(
     select distinct parts.name from parts join pg_type as y on y.oid = parts.type
     where y.typtype = 'b' and y.typcategory <> 'A' and not exists (

@@ -6,13 +6,12 @@ relations as (select * from pg_class where relnamespace in (select oid from sche
 lines (line) as (
   select (oid, relname, relnamespace, relowner, relacl, relpersistence, relrowsecurity, relforcerowsecurity, relreplident,
     reloptions, relpartbound)::text from relations
-  union all select (attrelid, attnum, attname, atttypid, atttypmod, attcollation, attnotnull, attidentity, attgenerated, attacl)::text
-  from pg_attribute where attrelid in (select oid from relations)
+  union all select (attrelid, attnum, xmin)::text from pg_attribute where attrelid in (select oid from relations)
   union all select distinct (indrelid, indkey, indclass, indisunique, indexprs, indpred)::text
   from pg_index where indrelid in (select oid from relations) and indisvalid
   union all select (oid, conname, convalidated, condeferrable)::text from pg_constraint where connamespace in (select oid from schemas)
   union all select (oid, xmin)::text from pg_attrdef where adrelid in (select oid from relations)
-  union all select (oid, xmin)::text from pg_trigger where tgrelid in (select oid from relations)
+  union all select (oid, tgname, tgfoid, tgtype, tgenabled, tgargs, tgqual)::text from pg_trigger where tgrelid in (select oid from relations)
   union all select (oid, xmin)::text from pg_rewrite where ev_class in (select oid from relations)
   union all select (oid, xmin)::text from pg_policy where polrelid in (select oid from relations)
   union all select (oid, xmin)::text from pg_proc where pronamespace in (select oid from schemas)

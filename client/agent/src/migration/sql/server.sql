@@ -9,6 +9,7 @@ select json_build_object(
   'can_replicate', me.rolsuper or me.rolreplication or coalesce(pg_has_role(to_regrole('rds_replication'), 'usage'), false),
   'can_signal', pg_has_role('pg_signal_backend', 'usage'),
   'can_subscribe', me.rolsuper or coalesce(pg_has_role(to_regrole('pg_create_subscription'), 'usage'), false),
+  'has_ordinary_postgres', exists (select from pg_roles where rolname = 'postgres' and not rolsuper),
   'is_tidying', to_regrole('regent_migration') is not null,
   'free_slots', least(
     current_setting('max_replication_slots')::int - (select count(*) from pg_replication_slots),
@@ -25,7 +26,7 @@ select json_build_object(
   'settings', (
     select json_object_agg(name, json_build_object('value', reset_val, 'is_set', reset_val is distinct from boot_val))
     from pg_settings
-    where context in ('user', 'superuser') and reset_val is not null and name !~ '^(regent|lc_messages|temp_tablespaces|default_tablespace|max_stack_depth|dynamic_library_path)'
+    where context in ('user', 'superuser') and reset_val is not null and name !~ '^(regent|client_encoding|lc_messages|temp_tablespaces|default_tablespace|max_stack_depth|dynamic_library_path)'
       and source not in ('client', 'user', 'database', 'database user', 'override')
       and category ~ '^(Client Connection|Query Tuning|Resource Usage|Lock Management|Version and Platform|Error Handling|Customized)'),
   'databases', array(
