@@ -89,12 +89,11 @@ async fn drop_what_is_refused(stage: &Stage) -> anyhow::Result<Vec<Obstacle>> {
     }
 }
 
-/// `relation` has its schema, which an obstacle may leave out for `public`.
+/// An obstacle ends with a list of `RELATION in DATABASE`, without the schema `public`.
 fn names(obstacle: &Obstacle, relation: &str) -> bool {
-    let mut words =
-        obstacle.what.split([' ', ',', ':', ';', '(', ')', '`']).map(|word| word.trim_end_matches('.'));
-    let short = relation.strip_prefix("public.").filter(|name| name.contains('_'));
-    words.any(|word| word.strip_prefix("regression.").unwrap_or(word) == relation || Some(word) == short)
+    let short = relation.strip_prefix("public.").unwrap_or(relation);
+    let entries = [relation, short].map(|name| format!("{name} in {DATABASE}"));
+    obstacle.what.split([':', ',']).any(|part| entries.iter().any(|entry| entry == part.trim()))
 }
 
 fn is_named_unlogged(heading: &str, obstacles: &[Obstacle]) -> bool {
