@@ -71,13 +71,20 @@ pub async fn run(new_version: NewVersion) -> anyhow::Result<()> {
         let progress = Progress::begin("a late write is noticed");
         let state = stage.until_state("it is cut over", |state| state.phase == Phase::CutOver).await?;
         ensure!(state.late_writes == 0, "nothing was written late, but: {state:?}");
-        connect(&config).await?.batch_execute(&format!("begin read write; {INSERT}; commit")).await?;
+        // Some drivers begin every transaction like this.
+        let write = format!("begin read write; {INSERT}; commit");
+        expect_error(&config, &write, &SqlState::READ_ONLY_SQL_TRANSACTION).await?;
+        psql(stage, &server, DATABASE, &write.replace(';', "; set session_replication_role = replica;"))
+            .await?;
         let state = stage.until_state("it counts the late write", |state| state.late_writes > 0).await?;
         progress.done(format!("late_writes: {}", state.late_writes));
 
-        stage.migrate("--finish").await?;
+        let output = stage.regent("migrate green --finish --yes").await?;
+        ensure!(output.status.code() == Some(REFUSED), "{}", processes::printed(&output));
+        stage.migrate("--finish --force").await?;
         stage.until_tidy(&[(Side::Target, DATABASE)]).await?;
-        let query = "select slot_name from pg_replication_slots union all select pubname from pg_publication";
+        let query = "select slot_name from pg_replication_slots union all select pubname from pg_publication
+            union all select tgname from pg_trigger";
         let leftovers = psql(stage, &server, DATABASE, query).await?;
         ensure!(leftovers.is_empty(), "left on the source: {leftovers}");
         stage.expect_no_secrets(&[]).await

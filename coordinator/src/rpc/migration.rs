@@ -55,6 +55,7 @@ impl Service {
             Step::Begin { source } => {
                 for name in source.iter().chain([&group]) {
                     self.expect_migrating_agents(self.group(name)?).await?;
+                    self.exclude_older_gates(self.group(name)?, deadline).await?;
                 }
             }
             Step::Decide { proof, .. } => self.await_witnesses(&group, proof).await?,
@@ -78,6 +79,26 @@ impl Service {
             check_agents(Level::TENTH, knowledge.view.group(&group.name).all_fresh(&group, now))
         });
         checked.await.map_err(stopping)?.map_err(|behind| outdated(&behind))
+    }
+
+    /// The gate that knows `regent.durability` also obeys a migration. Once that is noted, no older one takes over.
+    async fn exclude_older_gates(&self, group: Group, deadline: Instant) -> Result<(), Status> {
+        if group.terms.knows_durability {
+            return Ok(());
+        }
+        let name = group.name.clone();
+        let is_known = self.node.ask(move |knowledge: &Knowledge, now| {
+            let view = knowledge.view.group(&group.name);
+            let mut needed =
+                group.primary.iter().chain(&group.succession).map(|name| view.fresh(&group, name, now));
+            group.primary.is_some()
+                && needed.all(|report| report.is_some_and(|report| report.knows_durability == Some(true)))
+        });
+        // Otherwise the log refuses the migration, and says why.
+        if is_known.await.map_err(stopping)? {
+            self.write(Command::NoteDurability { group: name }, deadline).await?;
+        }
+        Ok(())
     }
 
     /// If the phase changes meanwhile, the log refuses the decision.
