@@ -3,6 +3,7 @@ name: test
 on:
   push:
     branches: [main]
+    tags: ["v*"]
   pull_request:
   schedule:
     - cron: "17 2 * * *"
@@ -22,7 +23,7 @@ env:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size 10g
@@ -32,6 +33,17 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: .ci/run
+
+  oldest:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: deploy/test --long oldest
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -46,13 +58,20 @@ jobs:
       fail-fast: false
       matrix:
         postgres: [14, 16, 17, 18]
-        parts: [programs everything slow random ordinary distant tls drivers]
-        # Debian's own version runs all parts, including those that choose their versions themselves.
+        parts: [everything slow random ordinary distant tls drivers]
+        # Debian's own version runs all parts, including those that choose their versions themselves. They take more than
+        # eight hours on two CPUs, so each of these jobs takes every sixth part.
         include:
-          - { postgres: 15, parts: "" }
+          - { postgres: 15, share: 1/6 }
+          - { postgres: 15, share: 2/6 }
+          - { postgres: 15, share: 3/6 }
+          - { postgres: 15, share: 4/6 }
+          - { postgres: 15, share: 5/6 }
+          - { postgres: 15, share: 6/6 }
     env:
       MAJOR: ${{ matrix.postgres }}
-      PARTS: ${{ matrix.parts }}
+      CHOSEN: ${{ matrix.parts }}
+      SHARE: ${{ matrix.share }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -66,5 +85,54 @@ jobs:
           echo "REGENT_PG_BIN=$bin" >>"$GITHUB_ENV"
           # Unions need version 15, so their tests are skipped on 14.
           if [ "$MAJOR" = 14 ]; then echo "CI=" >>"$GITHUB_ENV"; fi
-      - run: deploy/test-versions "$MAJOR"
-      - run: echo "$PARTS" | xargs deploy/test --long
+      - if: matrix.parts
+        run: deploy/test-versions "$MAJOR"
+      # `kubernetes` needs cgroup v1, which these runners lack.
+      - if: matrix.share
+        run: |
+          list=$(deploy/test --list)
+          parts=$(echo "$list" | sed '1,/^Parts of --long/d' | awk '{ print $1 }' | split -n "r/$SHARE")
+          echo "PARTS=$(echo "$parts" | grep -vxE 'programs|oldest|kubernetes' | xargs)" >>"$GITHUB_ENV"
+      - run: echo "$CHOSEN $PARTS" | xargs deploy/test --long programs
+
+  release:
+    if: github.ref_type == 'tag'
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04, charts: charts }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - name: Compare the tag with the version
+        run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: deploy/release ${{ matrix.arch }} ${{ matrix.charts }}
+      - run: deploy/tests/install-release target/dist ${{ matrix.arch }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+          path: target/dist
+
+  # A draft, which a maintainer publishes.
+  publish:
+    needs: [ci, oldest, release]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+    steps:
+      - uses: actions/download-artifact@v4
+      - run: |
+          sort -k2 ./*/SHA256SUMS >SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes 'See CHANGELOG.md.' ./*/regent* SHA256SUMS
