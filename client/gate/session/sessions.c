@@ -137,6 +137,7 @@ note_busy(bool is_busy)
 	if (is_busy && is_pooled)
 		note_resting(false);
 	noted = activity;
+	pg_write_barrier();
 	pg_atomic_write_u32(&own_entry->activity, activity);
 }
 

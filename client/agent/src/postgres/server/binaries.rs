@@ -46,7 +46,7 @@ impl Binaries {
     }
 
     pub(crate) fn path(&self, binary: &'static str) -> PathBuf {
-        debug_assert!(NEEDED.contains(&binary) || ["pg_dump", "pg_dumpall"].contains(&binary));
+        debug_assert!(NEEDED.contains(&binary) || ["pg_dump", "pg_dumpall", "pg_restore"].contains(&binary));
         self.dir.join(binary)
     }
 
