@@ -12,6 +12,7 @@ use regent_migration::obstacles::{Kind, Sides};
 use regent_migration::{Plan, Stage};
 use regent_union::{identifier, literal};
 use std::collections::BTreeMap;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
 /// Selects no object, which leaves the database itself with its owner, locale, privileges and settings.
@@ -235,15 +236,17 @@ impl Driver<'_> {
         let script =
             dump_statements(&database.stdout).filter(|one| !exists || !one.starts_with("CREATE DATABASE "));
         self.run_script(script.collect()).await?;
-        let restore = || self.target.tool("pg_restore", name).arg("--exit-on-error").arg(&file);
-        Box::pin(restore().arg("--section=pre-data").run()).await?;
+        let script =
+            migrator.server.client_tool("pg_restore").args(["--section=pre-data", "--file=-"]).arg(&file);
+        Box::pin(restore_schema(script.piped()?, self.restorer(name))).await?;
 
         migrator.describe(format!("copying the rows of database {name}"));
         try_join_all(readers.into_iter().map(|reader| Box::pin(pass_on(reader, self.restorer(name)))))
             .await?;
         drop(holder);
         migrator.describe(format!("building the indexes of database {name}"));
-        Box::pin(restore().args(["--section=post-data", &format!("--jobs={}", self.record.plan.jobs)]).run())
+        let restore = self.target.tool("pg_restore", name).arg("--exit-on-error").arg(&file);
+        Box::pin(restore.args(["--section=post-data", &format!("--jobs={}", self.record.plan.jobs)]).run())
             .await?;
         tokio::fs::remove_file(&file).await?;
 
@@ -269,6 +272,30 @@ async fn pass_on(mut reader: Piped, restorer: Tool) -> Result<()> {
     Ok(reader.finish().await?)
 }
 
+async fn restore_schema(mut script: Piped, restorer: Tool) -> Result<()> {
+    let (mut restorer, mut line, mut written) = (restorer.piped()?, Vec::new(), Ok(()));
+    while written.is_ok() && script.stdout.read_until(b'\n', &mut line).await? > 0 {
+        let changed = str::from_utf8(&line).ok().and_then(without_version);
+        written = restorer.stdin.write_all(changed.as_ref().map_or(&line, String::as_bytes)).await;
+        line.clear();
+    }
+    restorer.finish().await?;
+    written?;
+    Ok(script.finish().await?)
+}
+
+/// Minor releases like 15.20 keep a column's version among its options. A `pg_dump` from before them takes that for
+/// the user's, and no server accepts it.
+fn without_version(line: &str) -> Option<String> {
+    let (start, options) = line.strip_suffix(");\n")?.rsplit_once(" SET (")?;
+    let (own, kept): (Vec<&str>, Vec<&str>) =
+        options.split(", ").partition(|option| option.starts_with("pg_attver="));
+    let is_meant = start.starts_with("ALTER ") && start.contains(" ALTER COLUMN ") && !own.is_empty();
+    is_meant.then(|| {
+        if kept.is_empty() { String::new() } else { format!("{start} SET ({});\n", kept.join(", ")) }
+    })
+}
+
 /// Gives each table, the largest first, to the job with the least so far.
 fn spread(tables: Vec<(String, u64)>, jobs: usize) -> Vec<Vec<String>> {
     let mut all = vec![(0, Vec::new()); if jobs > 1 { jobs.min(tables.len()) } else { 0 }];
@@ -279,4 +306,17 @@ fn spread(tables: Vec<(String, u64)>, jobs: usize) -> Vec<Vec<String>> {
         }
     }
     all.into_iter().map(|(_, names)| names).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_version_of_a_column_is_left_out() {
+        let line = |options| format!("ALTER TABLE ONLY public.t ALTER COLUMN a SET ({options});\n");
+        assert_eq!(without_version(&line("pg_attver=26502600")), Some(String::new()));
+        assert_eq!(without_version(&line("n_distinct=5, pg_attver=7")), Some(line("n_distinct=5")));
+        assert_eq!(without_version(&line("n_distinct=5")), None);
+    }
 }
