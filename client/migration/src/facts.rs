@@ -33,6 +33,8 @@ pub struct Server {
     pub locales: Vec<String>,
     /// The parameters that can change what a session does.
     pub settings: BTreeMap<String, Setting>,
+    /// Of `ALTER ROLE ALL`, which no dump has.
+    pub role_defaults: Vec<String>,
     pub databases: Vec<Database>,
 }
 
@@ -73,6 +75,11 @@ pub struct Contents {
     pub materialized: Vec<String>,
     /// The role cannot publish or read them in full.
     pub forbidden: Vec<String>,
+    /// Sequences that the role cannot set.
+    pub unsettable: Vec<String>,
+    /// User mappings without options, or with options that the role cannot see.
+    pub hidden_mappings: Vec<String>,
+    pub event_triggers: Vec<String>,
     /// They belong to an extension, and the role cannot publish them.
     pub unowned: Vec<String>,
     /// They have a trigger that also fires in an apply worker.

@@ -18,6 +18,7 @@ pub enum Kind {
     StaleLargeObjects,
     StaleExtensionTables,
     RepeatedTriggers,
+    EventTriggers,
     MergedSuperuser,
     RefreshedViews,
     LostSlots,
@@ -193,7 +194,9 @@ impl Sides<'_> {
         let settings = differing.map(|(name, own)| format!("{name}={}", own.value));
         let libraries = source.libraries.iter().filter(|library| !target.libraries.contains(library));
         let settings = settings.chain(libraries.map(|library| format!("the preloaded library {library}")));
-        let remedy = format!("set them with `regent config {target_name} set`");
+        let defaults = source.role_defaults.iter().filter(|setting| !target.role_defaults.contains(setting));
+        let settings = settings.chain(defaults.map(|setting| format!("{setting} for all roles")));
+        let remedy = format!("set them with `regent config {target_name} set`, or with ALTER ROLE ALL");
         list.name(
             settings,
             Some(Kind::OtherSettings),
@@ -307,6 +310,14 @@ impl Sides<'_> {
             what,
             "ALTER TABLE ... ENABLE TRIGGER",
         );
+        let mappings =
+            self.relations(|found| &found.hidden_mappings).into_iter().filter(|_| !self.source.is_superuser);
+        let remedy = "set them on the target, after `SET regent.migration = on`";
+        list.name(mappings, Some(Kind::LostPasswords), "these user mappings lose their options", remedy);
+        let triggers = self.relations(|found| &found.event_triggers).into_iter().filter(|_| self.is_foreign);
+        let what = "these event triggers will run for the migration's own statements, with an empty search_path, and see the \
+                    password of the way back";
+        list.name(triggers, Some(Kind::EventTriggers), what, "disable them");
         let what = "unlogged tables arrive empty";
         list.name(
             self.relations(|found| &found.unlogged),
@@ -377,6 +388,12 @@ impl Sides<'_> {
             kind,
             "no rollback: a generated column identifies the rows of",
             "give them a key without generated columns",
+        );
+        list.name(
+            self.relations(|found| &found.unsettable),
+            kind,
+            "no rollback: the role cannot set the sequences",
+            "grant UPDATE on them",
         );
         let is_only_unwanted = list.0.len() == before && self.allowed.contains(&Kind::NoWayBack);
         list.add(

@@ -21,6 +21,10 @@ const BATCH: usize = 50;
 /// It stays below `deadlock_timeout`, so that no application is chosen as the victim.
 const LONGEST_LOCK_MS: u32 = 800;
 
+/// An apply worker finds a row without a key by `=`, which can take `1.00` for `1.0`.
+pub(super) const CAN_DRIFT: &str =
+    "key is null and pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid) > 0";
+
 #[derive(Clone, Deserialize)]
 struct Table {
     name: String,
@@ -39,13 +43,13 @@ pub(super) struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Returns the tables that differ.
-    pub async fn run(mut self) -> Result<Vec<String>> {
+    /// Returns those that differ, of the tables that meet the condition.
+    pub async fn run(mut self, condition: &str) -> Result<Vec<String>> {
         let tables: Vec<Table> = self.pair.writer.rows(&format!(
             "select json_build_object('name', name, 'bytes', pg_table_size(oid), 'condition', condition, 'columns', (
                select coalesce(string_agg(quote_ident(attname), ', ' order by attname), '')
                from pg_attribute where attrelid = t.oid and attnum > 0 and not attisdropped))
-             from ({TABLES}) as t where {IS_PUBLISHED} and name !~ '^regent_migration[.]' order by name"
+             from ({TABLES}) as t where {IS_PUBLISHED} and {condition} and name !~ '^regent_migration[.]' order by name"
         )).await?;
         let mut readers = self.sites.map(|site| site.sql(&self.pair.database));
         let mut parts = Vec::new();

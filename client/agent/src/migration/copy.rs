@@ -144,12 +144,13 @@ impl Driver<'_> {
                 "json_build_array(current_setting('is_superuser')::bool, quote_ident(pg_get_userbyid(10)))",
             )
             .await?;
-        let dump = self.source.tool("pg_dumpall", &pair.database).args([
-            "--roles-only",
-            "--encoding=UTF8",
-            "--database",
-            &pair.database,
-        ]);
+        // It would take such a name for a connection string, and otherwise tries postgres and template1.
+        let database = ["--database", &pair.database].into_iter().filter(|_| !pair.database.contains('='));
+        let dump = self
+            .source
+            .tool("pg_dumpall", &pair.database)
+            .args(["--roles-only", "--encoding=UTF8"])
+            .args(database);
         let script =
             Box::pin(dump.args((!is_superuser).then_some("--no-role-passwords")).run()).await?.stdout;
         let settings = self.migrator.server.settings();
@@ -211,7 +212,8 @@ impl Driver<'_> {
         let snapshot = slot.split('|').nth(2).context("the new slot has no snapshot")?;
         let large = format!(
             "select json_build_array(name, pg_table_size(oid)) from ({TABLES}) as t
-             where is_logged and not is_of_extension and pg_table_size(oid) >= {LARGE_BYTES} order by pg_table_size(oid) desc limit {MOST_LARGE}"
+             where is_logged and not is_of_extension and (getdatabaseencoding() = 'UTF8' or name ~ '^[ -~]*$')
+               and pg_table_size(oid) >= {LARGE_BYTES} order by pg_table_size(oid) desc limit {MOST_LARGE}"
         );
         let jobs = spread(pair.writer.rows(&large).await?, self.record.plan.jobs as usize);
 

@@ -261,7 +261,14 @@ impl Driver<'_> {
                     pair.database
                 )));
             }
-            pair.catch_up().await?;
+            let mut arrival = std::pin::pin!(pair.catch_up());
+            match timeout(INTERVAL * 2, &mut arrival).await {
+                Ok(arrived) => arrived?,
+                Err(_) => {
+                    self.migrator.begin(Stage::CatchingUp, "the side that follows is behind");
+                    arrival.await?;
+                }
+            }
         }
         Ok(())
     }
@@ -365,11 +372,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn compare(&mut self) -> Result<()> {
-        let processes = self.processes().await?;
-        if self.record.compared_by.as_ref() == Some(&processes) {
-            return Ok(());
-        }
+    pub async fn differing(&mut self, condition: &str) -> Result<Vec<String>> {
         let migrator = self.migrator;
         let is_back = self.is_back();
         let sites = if is_back { [&self.target, &self.source] } else { [&self.source, &self.target] };
@@ -379,10 +382,20 @@ impl Driver<'_> {
             pair.catch_up().await?;
             migrator.begin(Stage::Comparing, "");
             let name = pair.database.clone();
-            let tables =
-                Comparison { pair, sites, describe: &|detail| migrator.describe(detail) }.run().await?;
+            let tables = Comparison { pair, sites, describe: &|detail| migrator.describe(detail) }
+                .run(condition)
+                .await?;
             differing.extend(tables.into_iter().map(|table| format!("{table} in {name}")));
         }
+        Ok(differing)
+    }
+
+    async fn compare(&mut self) -> Result<()> {
+        let processes = self.processes().await?;
+        if self.record.compared_by.as_ref() == Some(&processes) {
+            return Ok(());
+        }
+        let (is_back, differing) = (self.is_back(), Box::pin(self.differing("true")).await?);
         let tables = differing[..differing.len().min(8)].join(", ");
         match self.record.copied_by.as_ref() == Some(&processes) {
             _ if differing.is_empty() => self.record.compared_by = Some(processes),

@@ -233,7 +233,9 @@ impl Migrator {
     fn settle(&self, ticket: u64, outcome: Result<()>) -> Result<()> {
         if let Err(error) = outcome {
             let why = self.without_secrets(format!("{error:#}"));
-            tracing::warn!("the switch of the migration is called off: {why}");
+            tracing::warn!(
+                "the switch of the migration is called off, unless the log has its decision: {why}"
+            );
             self.update(|progress| progress.called_off = Some((ticket, why)));
         }
         Ok(())
@@ -278,7 +280,10 @@ impl Migrator {
     }
 
     fn begin(&self, stage: Stage, detail: &str) {
-        self.update(|progress| (progress.stage, progress.is_blocked) = (stage, false));
+        self.update(|progress| {
+            (progress.stage, progress.is_blocked) = (stage, false);
+            (progress.copied_bytes, progress.seconds_left) = (None, None);
+        });
         self.describe(detail.to_owned());
     }
 

@@ -129,11 +129,12 @@ pub(super) async fn subscribe(sql: &mut Sql, publisher: &Url, slot: &str, is_ena
     if sql.value::<bool>(&format!("exists (select {SUBSCRIPTION})")).await? {
         sql.run(&format!("alter subscription regent_migration connection {conninfo}")).await?;
     } else {
-        let streaming = if sql.value::<bool>("current_setting('server_version_num')::int >= 140000").await? {
-            ", streaming = off"
-        } else {
-            ""
-        };
+        // From version 16 on, changes are applied as each table's owner, whom forced row security stops.
+        let options: String = sql.value(
+            "concat(case when current_setting('server_version_num')::int >= 140000 then ', streaming = off' end,
+               case when current_setting('server_version_num')::int >= 160000
+                 and exists (select from pg_class where relforcerowsecurity) then ', run_as_owner = true' end)",
+        ).await?;
         let owner = if sql.is_group() {
             format!("\\; alter subscription regent_migration owner to {ROLE}")
         } else {
@@ -141,7 +142,7 @@ pub(super) async fn subscribe(sql: &mut Sql, publisher: &Url, slot: &str, is_ena
         };
         sql.run(&format!(
             "create subscription regent_migration connection {conninfo} publication regent_migration
-             with (create_slot = false, slot_name = '{slot}', copy_data = false, enabled = false{streaming}) {owner}"
+             with (create_slot = false, slot_name = '{slot}', copy_data = false, enabled = false{options}) {owner}"
         ))
         .await?;
     }

@@ -1,5 +1,6 @@
 //! The cutover, and the rollback, which is the same with the sides exchanged.
 
+use super::compare::CAN_DRIFT;
 use super::driver::Driver;
 use super::foreign;
 use super::site::Sql;
@@ -140,6 +141,11 @@ async fn hand_over(
 impl Driver<'_> {
     /// After an error the log is asked again, which also calls the switch off.
     pub async fn switch(&mut self) -> Result<()> {
+        if let Some(table) = Box::pin(self.differing(CAN_DRIFT)).await?.first() {
+            self.record.compared_by = None;
+            self.save().await?;
+            bail!("table {table} has no key, and its rows differ");
+        }
         if self.record.plan.allowed.contains(&Kind::RefreshedViews) {
             for pair in &mut self.pairs {
                 pair.catch_up().await?;

@@ -41,6 +41,11 @@ select json_build_object(
     union all select oid::regclass::text from pg_class
     where case when relkind = 'S' and relpersistence <> 't' then not has_sequence_privilege(oid, 'select') end
     order by 1 limit 9),
+  'unsettable', array(
+    select oid::regclass::text from pg_class
+    where case when relkind = 'S' and relpersistence <> 't' then not has_sequence_privilege(oid, 'update') end order by 1 limit 9),
+  'hidden_mappings', array(select usename || ' at ' || srvname from pg_user_mappings where umoptions is null order by 1 limit 9),
+  'event_triggers', array(select evtname from pg_event_trigger where evtenabled in ('O', 'A') order by 1 limit 9),
   'unowned', array(select name from tables where is_of_extension and not is_owned order by 1 limit 9),
   'triggered', array(select distinct tgrelid::regclass::text from pg_trigger where tgenabled in ('A', 'R') order by 1 limit 9),
   'incomparable', array(

@@ -1,10 +1,11 @@
 -- Some drivers begin each transaction with READ WRITE, so a read-only default alone does not stop them. The triggers are
 -- those of stream::Change. Apply workers do not fire them.
 select $create$
-create function regent_migration.refuse() returns trigger language plpgsql set search_path = pg_catalog, pg_temp as $$
+create function regent_migration.refuse() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
   if exists (select from pg_db_role_setting join pg_database as d on d.oid = setdatabase
     where datname = current_database() and setrole = 0 and 'default_transaction_read_only=on' = any(setconfig))
+    and current_setting('application_name') <> 'regent-migration'
   then
     raise 'write refused: this database has migrated to another server' using errcode = 'read_only_sql_transaction';
   end if;

@@ -29,6 +29,7 @@ select json_build_object(
     where context in ('user', 'superuser') and reset_val is not null and name !~ '^(regent|client_encoding|lc_messages|temp_tablespaces|default_tablespace|max_stack_depth|dynamic_library_path)'
       and source not in ('client', 'user', 'database', 'database user', 'override')
       and category ~ '^(Client Connection|Query Tuning|Resource Usage|Lock Management|Version and Platform|Error Handling|Customized)'),
+  'role_defaults', array(select unnest(setconfig) from pg_db_role_setting where (setdatabase, setrole) = (0, 0)),
   'databases', array(
     select json_build_object(
       'name', datname,
