@@ -154,6 +154,13 @@ impl Run {
             _ => format!("--{action:?}").to_lowercase(),
         };
         if action == Action::Cutover {
+            let state = stage.until_state("the agent has looked", |state| state.stage != "starting").await?;
+            // The command was killed before it had sent the plan.
+            if state.stage == "waiting" {
+                stage
+                    .migrate(&format!("--from blue --no-wait --allow {ACROSS_VERSIONS},replaced-copy"))
+                    .await?;
+            }
             // The fault is to hit the cutover itself, not its wait.
             stage.until_state("the migration is ready", |state| state.stage == "ready").await?;
             *way_back = WayBack::Intact;

@@ -222,7 +222,17 @@ impl PlannedChange<'_, '_> {
         read(&self.patient.operate_migration(group, &json!(request).to_string()).await?)
     }
 
-    /// A node that is behind cannot take back what is known.
+    /// Repeats a request through a change of primary.
+    async fn insist(&self, group: &GroupName, request: &Request) -> Result<(), Failure> {
+        let began = Instant::now();
+        loop {
+            match self.operate::<Progress>(group, request).await {
+                Err(_) if began.elapsed() < TIDYING => sleep(POLL).await,
+                answer => return answer.map(drop),
+            }
+        }
+    }
+
     async fn look_at_migration(&self, known: &Migration) -> Result<(Migration, Progress), Failure> {
         let (state, progress) = match self.client.migration(&known.target, true).await {
             Ok(state) => (last_migration(&state), read::<Progress>(&state)?),
@@ -259,7 +269,10 @@ impl PlannedChange<'_, '_> {
                 return Ok(Some((migration, progress)));
             }
             let view = View::new(&migration, &progress);
-            if view.stage != Stage::Starting && (view.step() != step || shown.elapsed() > REPEAT) {
+            // The agent can look before this command has sent the plan.
+            let is_early = view.stage == Stage::Waiting && began.elapsed() < REPEAT / 5;
+            if view.stage != Stage::Starting && !is_early && (view.step() != step || shown.elapsed() > REPEAT)
+            {
                 (step, shown) = (view.step(), Instant::now());
                 self.session.remark(&format!("{step}{}", view.figures()))?;
             }
@@ -345,9 +358,9 @@ impl PlannedChange<'_, '_> {
         // A new login would interrupt a copy that goes well.
         if progress.stage == Stage::Waiting || progress.problem.is_some() {
             if let Some((group, password)) = group.as_ref().zip(plan.password.clone()) {
-                self.operate::<Progress>(group, &Request::Admit { password }).await?;
+                self.insist(group, &Request::Admit { password }).await?;
             }
-            self.operate::<Progress>(target, &Request::Prepare(Plan { id: migration.id, ..plan })).await?;
+            self.insist(target, &Request::Prepare(Plan { id: migration.id, ..plan })).await?;
         }
         let is_over = |migration: &Migration, progress: &Progress| {
             let has_begun =

@@ -53,7 +53,10 @@ pub(super) async fn lead(migrator: &Migrator) -> Result<()> {
     let target = Site::own(&migrator.server, "target");
     let mut home = target.sql(&migrator.server.settings().database);
     let Some(record) = Record::load(&mut home).await?.filter(|record| record.plan.id == migration.id) else {
-        migrator.begin(Stage::Waiting, "if `regent migrate --from` was interrupted, run it again");
+        migrator.begin(
+            Stage::Waiting,
+            "waiting for its plan; if `regent migrate --from` was interrupted, run it again",
+        );
         return std::future::pending().await;
     };
     migrator.show_record(&record);
