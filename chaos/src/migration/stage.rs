@@ -207,7 +207,10 @@ impl Stage {
     pub async fn create_shop(&self) -> anyhow::Result<()> {
         self.psql(Side::Source, "postgres", &format!("create role app login password '{PASSWORD}'")).await?;
         self.psql(Side::Source, "postgres", &format!("create database {DATABASE} owner app")).await?;
-        self.psql(Side::Source, DATABASE, &format!("set role app; {SCHEMA}")).await.map(drop)
+        // From PostgreSQL 16 on, an apply worker writes as the table's owner unless it is told otherwise.
+        let policy = "alter table keyed enable row level security, force row level security;
+            create policy everyone on keyed using (true)";
+        self.psql(Side::Source, DATABASE, &format!("set role app; {SCHEMA}; {policy}")).await.map(drop)
     }
 
     /// Starts a pooling proxy for the source's name, and returns how the application connects to it.

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use regent_chaos::cluster::admin::Admin;
+use regent_chaos::cluster::certificates::Caller;
 use regent_chaos::migration::load::Load;
 use regent_chaos::migration::stage::{DATABASE, Layout, NewVersion, Side, Stage, expect_error};
 use regent_chaos::union::stage::connect;
 use regent_client::{Epoch, Error, Event, GroupName};
+use regent_daemon::{Common, Node, Nodes};
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls};
@@ -58,6 +60,11 @@ async fn there_and_back(stage: &mut Stage) -> anyhow::Result<()> {
             stage.succeed("primary blue").await?.trim() == address,
             "after {flag}, blue is not {address}"
         );
+        let (primary, shown) = as_daemons_see_it(stage).await?;
+        ensure!(
+            primary == stage.primary(writer).await?.name && shown == epoch,
+            "{primary} in epoch {shown:?}"
+        );
     }
 
     let databases = Side::BOTH.map(|side| [(side, DATABASE), (side, "postgres")]).concat();
@@ -83,6 +90,26 @@ async fn expect_end_of_typed_session(stage: &Stage, proxy: &Config, flag: &str) 
     }
     ensure!(error.code() == Some(&SqlState::ADMIN_SHUTDOWN), "expected 57P01 at {flag}, got {error:?}");
     Ok(())
+}
+
+/// The primary of the source's name and its epoch, for `regent-dns` and `regent-purge`.
+async fn as_daemons_see_it(stage: &Stage) -> anyhow::Result<(String, Epoch)> {
+    let common = Common {
+        cluster: None,
+        nodes: vec![Node { id: None, address: stage.cluster.node(0).to_string() }],
+        log_format: Default::default(),
+        http_listen: Default::default(),
+        http_token_file: None,
+        tls: Default::default(),
+        places: Default::default(),
+    };
+    let tls = stage.cluster.dialer(Caller::Admin)?.tls().cloned();
+    let nodes = Nodes::new(&common, tls).map_err(|problems| anyhow!("{problems}"))?;
+    let name = GroupName::new(Side::Source.name())?;
+    let overview = nodes.ask(std::slice::from_ref(&name)).await.map_err(anyhow::Error::msg)?;
+    let status = overview.status.groups.iter().find(|status| status.group.name == name);
+    let status = status.context("the name is unknown")?;
+    Ok((status.primary.as_ref().context("no primary")?.to_string(), status.epoch))
 }
 
 /// Returns the epoch with which the watch names the primary of this side.

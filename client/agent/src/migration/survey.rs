@@ -8,7 +8,8 @@ pub(super) const TABLES: &str = include_str!("sql/tables.sql");
 
 pub(super) async fn survey(site: &Site) -> Result<Server> {
     let mut server: Server = site.first_sql().json(include_str!("sql/server.sql")).await?;
-    let query = format!("with recursive tables as ({TABLES}), {}", include_str!("sql/database.sql"));
+    let query =
+        format!("with tables as ({TABLES}) select * from ({}) as one", include_str!("sql/database.sql"));
     let is_readable = server.version >= 12;
     for database in server.databases.iter_mut().filter(|database| database.can_connect && is_readable) {
         match site.sql(&database.name).json(&query).await {

@@ -35,6 +35,7 @@ mod durability;
 mod first_look;
 mod lease_file;
 mod link;
+mod migration;
 mod outcomes;
 mod parts;
 mod promoted;
