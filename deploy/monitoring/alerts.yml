@@ -194,7 +194,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentheirdiffers'
 
       - alert: RegentConfiguration
-        expr: regent:problem_details{kind=~"agent_outdated|parameter_refused|parameters_overruled|tag_ignored|configuration_not_in_force|replication_role|migration_stalled|other"}
+        expr: regent:problem_details{kind=~"agent_outdated|parameter_refused|parameters_overruled|tag_ignored|configuration_not_in_force|replication_role|migration_stalled|peer_missing|other"}
         for: 15m
         labels:
           severity: warning

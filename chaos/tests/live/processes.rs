@@ -18,7 +18,7 @@ fn the_status_has_each_version_and_the_proxies_with_their_certificates() {
         let names = [
             "regent-proxy".to_owned(),
             "proxy of somebody else".to_owned(),
-            "proxy 7.1.0 12 2001-02-03 eu-west expired".to_owned(),
+            "proxy 7.1.0 012 2001-02-03 eu-west expired".to_owned(),
             format!("proxy 7.1.0 0 {soon:.10} eu-west soon"),
             "proxy 7.1.0 +90 2999-01-01 eu-west valid".to_owned(),
             format!("proxy 7.1.0 0 - {} cut-off", "r".repeat(60)),
@@ -51,6 +51,10 @@ fn the_status_has_each_version_and_the_proxies_with_their_certificates() {
         let small: Value =
             problems.iter().filter(|problem| problem["kind"] == "pool_too_small").cloned().collect();
         ensure!(column(&small, "degree") == ["note"] && small.to_string().contains("proxy valid"), "{small}");
+        let lacking: Value =
+            problems.iter().filter(|problem| problem["kind"] == "peer_missing").cloned().collect();
+        ensure!(column(&lacking, "degree") == ["problem"], "{lacking}");
+        ensure!(lacking.to_string().contains("proxy expired"), "{lacking}");
 
         for (session, connection) in sessions {
             drop(session);

@@ -49,9 +49,10 @@ pub(crate) struct Instance {
     /// Why the control connection does not work.
     pub problem: Mutex<Option<String>>,
     pub reachability: Reachability,
-    /// About its `pg_hba.conf`, the setup SQL and the size of its pools.
+    /// About its `pg_hba.conf`, the setup SQL, the size of its pools and the peers.
     pub warnings: Mutex<Vec<String>>,
     pub has_small_pool: AtomicBool,
+    pub lacks_peer: AtomicBool,
     /// Asks for an observation now.
     pub wanted: Notify,
     /// Tells of each observation, and of the end of the control connection.
@@ -76,6 +77,7 @@ impl Instance {
             reachability: Reachability::default(),
             warnings: Mutex::default(),
             has_small_pool: AtomicBool::new(false),
+            lacks_peer: AtomicBool::new(false),
             wanted: Notify::new(),
             observed: watch::Sender::new(()),
             reserve: Reserve::default(),

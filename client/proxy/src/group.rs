@@ -204,8 +204,9 @@ impl Group {
         let day = expiry.as_deref().and_then(|text| text.split('T').next()).unwrap_or("-");
         let sessions = self.statistics.sessions();
         let sign = if instance.has_small_pool.load(Relaxed) { "+" } else { "" };
+        let zero = if instance.lacks_peer.load(Relaxed) { "0" } else { "" };
         format!(
-            "proxy {} {sign}{sessions} {day} {} {}",
+            "proxy {} {sign}{zero}{sessions} {day} {} {}",
             version::RELEASE,
             settings.config.region,
             settings.config.name

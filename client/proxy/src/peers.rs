@@ -1,17 +1,18 @@
 //! The other proxies of the region. A causal transaction asks each of them for its positions first, so that it sees
 //! what an application has written or read through any of them.
 
+use crate::control::Instance;
 use crate::group::Group;
 use crate::scram::Secret;
 use crate::wire::{Failure, Wire};
 use crate::{ROLE, now};
 use regent_pgwire::login::{Proof, log_in};
 use regent_proto::transport::warn_rarely;
-use regent_proxy_core::Time;
 use regent_proxy_core::frame::{message, split_string};
 use regent_proxy_core::position::Position;
 use regent_proxy_core::reads::Known;
 use regent_proxy_core::startup::Startup;
+use regent_proxy_core::{Tier, Time};
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -31,6 +32,11 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 /// How often a peer is asked while no read needs it, and how long a read waits for it.
 const INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Counts the proxies of this region by their [`Group::application_name`], whose end PostgreSQL may have cut.
+const NEIGHBOURS: &str = "SELECT count(DISTINCT (client_addr, left(split_part(application_name, ' ', 6), 8))) - 1 \
+    FROM pg_stat_activity WHERE usename = current_user AND application_name LIKE 'proxy %' \
+    AND state_change > now() - interval '10 s' \
+    AND split_part(application_name, ' ', 5) = split_part(current_setting('application_name'), ' ', 5)";
 
 type Answer = oneshot::Sender<Option<Known>>;
 
@@ -39,6 +45,7 @@ type Answer = oneshot::Sender<Option<Known>>;
 struct Peer {
     questions: mpsc::UnboundedSender<Answer>,
     is_silent: Arc<AtomicBool>,
+    is_refused: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -51,11 +58,14 @@ impl Peers {
         for address in addresses {
             peers.entry(address.clone()).or_insert_with(|| {
                 let (questions, receiver) = mpsc::unbounded_channel();
-                let is_silent = Arc::new(AtomicBool::new(true));
+                let [is_silent, is_refused] =
+                    [true, false].map(|at_first| Arc::new(AtomicBool::new(at_first)));
                 let caller =
                     Caller { group: group.clone(), address: address.clone(), wire: None, refused: None };
-                group.shared.spawn("peer connection", caller.run(receiver, is_silent.clone()));
-                Peer { questions, is_silent }
+                group
+                    .shared
+                    .spawn("peer connection", caller.run(receiver, is_silent.clone(), is_refused.clone()));
+                Peer { questions, is_silent, is_refused }
             });
         }
     }
@@ -80,6 +90,22 @@ impl Peers {
     }
 }
 
+/// A warning, if the primary has more proxies of this region than a causal read asks.
+pub(crate) async fn lacking(group: &Group, instance: &Instance) -> Option<String> {
+    let is_primary = group.topology().ready() == Some(&instance.name);
+    if !is_primary || !group.config().ports().any(|(tier, _)| tier == Tier::Causal) {
+        return None;
+    }
+    let others: usize = instance.query(NEIGHBOURS.to_owned()).await?.rows.first()?.parse().ok()?;
+    let asked = group.peers.0.locked().values().filter(|peer| !peer.is_refused.load(Relaxed)).count();
+    (asked < others).then(|| {
+        format!(
+            "peers reaches {asked} of the {others} other proxies of this region, so causal reads can miss writes. \
+             List the strong port of each; `regent status` names them"
+        )
+    })
+}
+
 impl Peer {
     async fn ask(self) -> Option<Known> {
         if self.is_silent.load(Relaxed) {
@@ -100,12 +126,18 @@ struct Caller {
 }
 
 impl Caller {
-    async fn run(mut self, mut questions: mpsc::UnboundedReceiver<Answer>, is_silent: Arc<AtomicBool>) {
+    async fn run(
+        mut self,
+        mut questions: mpsc::UnboundedReceiver<Answer>,
+        is_silent: Arc<AtomicBool>,
+        is_refused: Arc<AtomicBool>,
+    ) {
         let mut batch = Vec::new();
         // One question serves all reads that arrived before it was sent.
         while timeout(INTERVAL, questions.recv_many(&mut batch, usize::MAX)).await != Ok(0) {
             let position = self.position().await;
             is_silent.store(position.is_none(), Relaxed);
+            is_refused.store(self.refused.is_some(), Relaxed);
             for answer in batch.drain(..) {
                 let _ = answer.send(position);
             }

@@ -90,6 +90,7 @@ impl From<Proxy> for v1::Proxy {
             sessions: proxy.sessions,
             certificate_expires_unix_ms: proxy.certificate_expires_unix_ms,
             has_small_pool: proxy.has_small_pool,
+            lacks_peer: proxy.lacks_peer,
         }
     }
 }
@@ -106,6 +107,7 @@ impl TryFrom<v1::Proxy> for Proxy {
         proxy.sessions = wire.sessions;
         proxy.certificate_expires_unix_ms = wire.certificate_expires_unix_ms;
         proxy.has_small_pool = wire.has_small_pool;
+        proxy.lacks_peer = wire.lacks_peer;
         Ok(proxy)
     }
 }

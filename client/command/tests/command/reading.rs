@@ -227,6 +227,7 @@ async fn the_status_has_the_versions_and_the_proxies() {
         sessions: 120,
         certificate_expires_unix_ms: Some(1_893_455_999_000),
         has_small_pool: false,
+        lacks_peer: false,
     }];
     let node = node_with(status).await;
     golden("versions.txt", &regent(&node, &["status"]).await.out);

@@ -73,6 +73,20 @@ async fn the_proxies_of_a_region_share_their_writes() {
     assert_eq!(reader.sql(WHERE).await, "=a SELECT ZI");
 }
 
+#[tokio::test]
+async fn a_causal_port_tells_the_primary_of_a_missing_or_wrong_peer() {
+    let lab = Lab::start(&[]).await;
+    let other = Proxy::start(config("name = 'other'", "")).unwrap();
+    lab.introduce(&other).await;
+    let closed = "127.0.0.1:1".to_owned();
+    let right = other.addresses()[STRONG].to_string();
+    for (peer, lacking) in [(closed, 2), (right, 1)] {
+        lab.proxy.reload(config(&format!("peers = ['{peer}']"), "")).unwrap();
+        let announced = "application_name ~ '^proxy \\S+ 0\\d '";
+        lab.until(0, &format!("count(*) = {lacking} FROM pg_stat_activity WHERE {announced}")).await;
+    }
+}
+
 /// From now on, a commit on the primary waits for a standby that does not exist, unless its session waives that.
 async fn require_absent_standby(lab: &Lab) {
     lab.servers[0].set("synchronous_standby_names = 'absent'\nsynchronous_commit = local");

@@ -18,6 +18,9 @@ pub struct Proxy {
     /// Whether one of its pools is too small for its distance from the primary.
     #[serde(default)]
     pub has_small_pool: bool,
+    /// Whether it has a causal port, and does not ask all other proxies of its region.
+    #[serde(default)]
+    pub lacks_peer: bool,
 }
 
 impl Proxy {
@@ -31,6 +34,7 @@ impl Proxy {
             sessions: 0,
             certificate_expires_unix_ms: None,
             has_small_pool: false,
+            lacks_peer: false,
         }
     }
 }

@@ -271,7 +271,15 @@ impl<'a> Look<'a> {
         let proxies = self.view.proxies(self.group, self.sight.now);
         found.extend(proxies.iter().filter_map(|proxy| proxy_renewal(proxy, self.sight.now_unix_ms)));
         found.extend(proxies.iter().filter(|proxy| proxy.has_small_pool).map(small_pool));
+        found.extend(proxies.iter().filter(|proxy| proxy.lacks_peer).map(missing_peer));
     }
+}
+
+fn missing_peer(Proxy { name, address, region, .. }: &Proxy) -> Problem {
+    let text = format!(
+        "causal reads at proxy {name} at {address} can miss writes: list every other proxy of {region} in its peers"
+    );
+    Problem::new(ProblemKind::PeerMissing, text)
 }
 
 fn small_pool(Proxy { name, address, .. }: &Proxy) -> Problem {

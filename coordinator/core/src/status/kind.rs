@@ -210,6 +210,8 @@ kinds! {
     UnionBoundTooShort = "union_bound_too_short",
     /// A pool of a distant proxy would prolong a failover.
     PoolTooSmall = "pool_too_small",
+    /// A proxy with a causal port does not ask all other proxies of its region.
+    PeerMissing = "peer_missing",
 }
 
 impl From<&str> for ProblemKind {

@@ -254,6 +254,7 @@ fn proxy() -> impl Strategy<Value = Proxy> {
                 Proxy::new(name.to_string(), region.to_string(), address.to_string(), version.to_string());
             proxy.sessions = sessions;
             proxy.has_small_pool = sessions % 2 == 1;
+            proxy.lacks_peer = sessions % 3 == 1;
             proxy.certificate_expires_unix_ms = expiry;
             proxy
         },

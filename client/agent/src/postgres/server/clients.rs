@@ -107,13 +107,15 @@ pub(super) async fn proxies(session: &Session) -> Result<Vec<Proxy>, Error> {
 }
 
 /// Reads `proxy VERSION SESSIONS EXPIRY REGION NAME`, which PostgreSQL cuts at 63 bytes. The expiry is a date or `-`.
-/// A `+` before the sessions means that a pool is too small. Older agents read the same number.
+/// A `+` before the sessions means that a pool is too small, and a leading zero that a peer is missing.
+/// Older agents read the same number.
 fn proxy(application_name: &str, address: String) -> Option<Proxy> {
     let mut words = application_name.strip_prefix("proxy ")?.splitn(5, ' ');
     let [version, sessions, last_day, region, name] = std::array::from_fn(|_| words.next().unwrap_or("?"));
     let mut proxy = Proxy::new(name.into(), region.into(), address, version.into());
     proxy.sessions = sessions.parse().ok()?;
     proxy.has_small_pool = sessions.starts_with('+');
+    proxy.lacks_peer = sessions.trim_start_matches('+') != proxy.sessions.to_string();
     proxy.certificate_expires_unix_ms = end_of_day_unix_ms(last_day);
     Some(proxy)
 }
