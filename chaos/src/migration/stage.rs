@@ -80,6 +80,7 @@ pub struct Stage {
     groups: [Group; 2],
     /// Its programs can read both sides.
     newest_bin: PathBuf,
+    pub source_bin: PathBuf,
     /// Everything that `regent` has printed.
     printed: Mutex<String>,
 }
@@ -182,8 +183,16 @@ impl Stage {
             cluster.add_routed_agents(&groups[0], &groups[1], &programs[0])?,
             cluster.add_routed_agents(&groups[1], &groups[0], &programs[1])?,
         ];
-        let newest_bin = programs[1].postgres_bin.clone();
-        Ok(Stage { cluster, agents, limit: PATIENCE, groups, newest_bin, printed: Mutex::default() })
+        let [source_bin, newest_bin] = programs.map(|programs| programs.postgres_bin);
+        Ok(Stage {
+            cluster,
+            agents,
+            limit: PATIENCE,
+            groups,
+            newest_bin,
+            source_bin,
+            printed: Mutex::default(),
+        })
     }
 
     async fn create_groups(&self, mode: Mode) -> anyhow::Result<()> {

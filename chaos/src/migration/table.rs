@@ -102,9 +102,12 @@ async fn dump_and_restore(stage: &Stage) -> anyhow::Result<Duration> {
     let source = stage.primary(Side::Source).await?;
     let login = format!("host='{}' port={} dbname={DATABASE}", source.dir.display(), source.address().port());
     let scripts: Vec<String> = (0..JOBS)
-        .map(|job| format!(r#"pg_dump -Fc -Z0 -t bulk_{job} -d "$1" | pg_restore --no-owner -d baseline"#))
+        .map(|job| {
+            format!(r#""$2"/pg_dump -Fc -Z0 -t bulk_{job} -d "$1" | pg_restore --no-owner -d baseline"#)
+        })
         .collect();
-    let arguments = [login.as_str()];
+    let bin = stage.source_bin.to_string_lossy();
+    let arguments = [login.as_str(), &bin];
     stage.psql(Side::Target, "postgres", "create database baseline").await?;
     let start = Instant::now();
     try_join_all(scripts.iter().map(|script| stage.shell(Side::Target, script, &arguments))).await?;

@@ -180,17 +180,24 @@ impl Driver<'_> {
         }
         let began = Instant::now();
         let proof = timeout(LONGEST_SWITCH, Box::pin(self.prove(groups, since.0))).await;
-        let proof = proof.context("the last changes took too long")??;
+        let (proof, [closed, applied]) = proof.context("the last changes took too long")??;
+        let [closed, applied, flushed] = [closed, applied, Instant::now()].map(|at| (at - began).as_millis());
         self.client.migrate(&target.name, &Step::Decide { since, proof }).await?;
         let verb = if self.is_back() { "rolled back" } else { "cut over" };
         tracing::info!(
-            "the migration is {verb}, {} ms after its fence was logged",
+            "the migration is {verb}, {} ms after its fence was logged. The writer was closed after {closed} ms, \
+             its last changes were applied after {applied} ms, and the standbys had them after {flushed} ms",
             began.elapsed().as_millis()
         );
         Ok(())
     }
 
-    async fn prove(&mut self, [closing, opening]: [Option<&Group>; 2], since: u64) -> Result<Proof> {
+    /// Also returns when the writer was closed, and when its changes were applied.
+    async fn prove(
+        &mut self,
+        [closing, opening]: [Option<&Group>; 2],
+        since: u64,
+    ) -> Result<(Proof, [Instant; 2])> {
         let mut proof = Proof::default();
         let first = &mut self.pairs[0];
         if let Some(group) = opening {
@@ -200,6 +207,7 @@ impl Driver<'_> {
             Some(group) => proof.closed = await_closed(&mut first.writer, group).await?,
             None => foreign::close(&mut first.writer, &self.record.plan.databases, since).await?,
         }
+        let closed = Instant::now();
         let fingerprints = &self.record.fingerprints;
         let handovers = self.pairs.iter_mut().map(|pair| {
             let fingerprint = fingerprints.get(&pair.database).filter(|_| closing.is_none());
@@ -228,11 +236,12 @@ impl Driver<'_> {
             });
             try_join_all(slots).await?;
         }
+        let applied = Instant::now();
         // The next primary of the closed side answers for the commits that were sent there, and must not call one absent.
         let Pair { writer, follower, .. } = &mut self.pairs[0];
         (_, proof.complete) =
             tokio::try_join!(await_standbys(writer, closing), await_standbys(follower, opening))?;
-        Ok(proof)
+        Ok((proof, [closed, applied]))
     }
 }
 
