@@ -75,7 +75,7 @@ async fn the_proxies_of_a_region_share_their_writes() {
 
 #[tokio::test]
 async fn a_causal_port_tells_the_primary_of_a_missing_or_wrong_peer() {
-    let lab = Lab::start(&[]).await;
+    let mut lab = Lab::start(&[]).await;
     let other = Proxy::start(config("name = 'other'", "")).unwrap();
     lab.introduce(&other).await;
     let closed = "127.0.0.1:1".to_owned();

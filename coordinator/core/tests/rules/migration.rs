@@ -1,5 +1,7 @@
 //! A migration has at most one side that takes writes.
 
+#![allow(clippy::unwrap_used)] // clippy.toml allows it in tests, but not in their helpers
+
 use super::*;
 use regent_core::agent::Proxied;
 use regent_core::migration::{Door, Phase, Proof, Step, Writers};
@@ -142,7 +144,7 @@ fn an_open_primary_lets_the_transactions_of_proxies_end_and_then_stays_closed() 
         door.step(&before, true, Time::ZERO);
         for ms in (0..1_200).step_by(50) {
             let at = Time::ZERO + Duration::from_millis(ms);
-            door.hear(&agent::Event::Observed(Observation { at, proxied, ..primary() }.into()));
+            door.hear(&agent::Event::Observed(Observation { at, proxied, ..primary() }));
             let expected = if ms < closes_ms { Writers::Last } else { Writers::None };
             assert_eq!(door.step(&state.groups[&group()], true, at).0, expected, "{proxied:?} after {ms} ms");
         }

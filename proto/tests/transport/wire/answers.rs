@@ -268,6 +268,7 @@ fn the_status() {
         plain: vec!["a client (10.0.0.9)".into()],
     };
     unchanged::<_, Overview>(v1::Status {
+        routes: Vec::new(),
         cluster: "prod".into(),
         node: 1,
         leader: Some(1),

@@ -620,7 +620,7 @@ pub fn group() -> impl Strategy<Value = Group> {
             let epoch = epoch.unwrap_or_default();
             let migration = system_id.map(|id: u64| {
                 let phase = regent_core::migration::Phase::ALL[(id % 8) as usize];
-                let source = (id % 3 > 0).then(|| GroupName::clone(&name));
+                let source = (!id.is_multiple_of(3)).then(|| GroupName::clone(&name));
                 Box::new(regent_core::migration::Migration::new(id, source, name.clone(), phase, revision))
             });
             Group {
