@@ -25,10 +25,10 @@ const POLL: Duration = Duration::from_millis(5);
 
 pub(super) fn read_step(wire: v1::MigrateRequest, permit: &Permit) -> Result<(GroupName, Step), Status> {
     let group = name("group", wire.group)?;
+    permit.allow([&group])?;
     let step = serde_json::from_str(&wire.content).map_err(|_| {
         Status::invalid_argument("this node does not know that step of a migration: upgrade it")
     })?;
-    permit.allow([&group])?;
     if matches!(step, Step::Begin { .. } | Step::Finish | Step::Cancel | Step::Release) {
         // Refuses every agent.
         permit.allow([])?;

@@ -90,8 +90,9 @@ impl Repairs for Service {
     async fn get_migration(&self, request: Request<v1::GetMigrationRequest>) -> Reply<v1::MigrationState> {
         let (patience, permit) = (patience(&request), Permit::of(&request)?);
         let v1::GetMigrationRequest { group, with_progress } = request.into_inner();
-        let group = self.group(&name("group", group)?)?.name;
+        let group = name("group", group)?;
         permit.allow([&group])?;
+        self.group(&group)?;
         if with_progress {
             return reply(self.ask_about_migration(&group, json!("progress").to_string(), patience).await?);
         }

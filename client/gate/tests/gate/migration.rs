@@ -11,7 +11,9 @@ const LOCK: &str = "x'52474e54'::int, x'4d494752'::int";
 async fn a_schema_changes_only_for_the_migration_and_rows_only_on_the_open_side() {
     let (server, client) = Server::with_client("").await;
     let migrator = server.connect_with("-c regent.migration=on").await;
-    server.lease().set_writers(Writers::RowsOnly, Revision(1));
+    let lease = server.lease();
+    lease.open_until(1, until(LONG));
+    lease.set_writers(Writers::RowsOnly, Revision(1));
     sql(&client, INSERT).await.unwrap();
     sql(&client, "CREATE TEMP TABLE own (a int); CREATE INDEX ON own (a); DROP TABLE own").await.unwrap();
     for change in [
@@ -25,7 +27,7 @@ async fn a_schema_changes_only_for_the_migration_and_rows_only_on_the_open_side(
         assert_eq!(error.code(), Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE), "{change}");
     }
 
-    server.lease().set_writers(Writers::None, Revision(2));
+    lease.set_writers(Writers::None, Revision(2));
     for write in [INSERT, "BEGIN READ WRITE; TRUNCATE t; COMMIT", "SELECT lo_create(0)"] {
         let error = sql(&client, write).await.expect_err(write);
         assert_eq!(error.code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION), "{write}");
@@ -38,12 +40,14 @@ async fn a_schema_changes_only_for_the_migration_and_rows_only_on_the_open_side(
 #[tokio::test]
 async fn no_commit_comes_after_the_lock_at_a_closed_gate() {
     let (server, driver) = Server::with_client("").await;
-    server.lease().set_writers(Writers::RowsOnly, Revision(1));
+    let lease = server.lease();
+    lease.open_until(1, until(LONG));
+    lease.set_writers(Writers::RowsOnly, Revision(1));
     sql(&driver, &format!("SELECT pg_advisory_lock({LOCK})")).await.unwrap();
     let commit = spawn(server.connect_with("-c lock_timeout=1").await, INSERT);
     until_number("the commit waits", &driver, "SELECT count(*) FROM pg_locks WHERE NOT granted", 1).await;
 
-    server.lease().set_writers(Writers::None, Revision(2));
+    lease.set_writers(Writers::None, Revision(2));
     sql(&driver, &format!("SELECT pg_advisory_unlock({LOCK})")).await.unwrap();
     assert_eq!(commit.await.unwrap().unwrap_err().code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION));
     assert_eq!(rows(&driver).await, 0);
