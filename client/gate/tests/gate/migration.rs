@@ -29,9 +29,8 @@ async fn a_schema_changes_only_for_the_migration_and_rows_only_on_the_open_side(
 
     lease.set_writers(Writers::None, Revision(2));
     for write in [INSERT, "BEGIN READ WRITE; TRUNCATE t; COMMIT", "SELECT lo_create(0)"] {
-        let error = sql(&client, write).await.expect_err(write);
+        let error = sql(&server.connect().await, write).await.expect_err(write);
         assert_eq!(error.code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION), "{write}");
-        sql(&client, "ROLLBACK").await.unwrap();
     }
     sql(&migrator, "CREATE TABLE copied (); INSERT INTO t VALUES (2)").await.unwrap();
     assert_eq!(rows(&client).await, 2);
