@@ -25,7 +25,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 10g
     steps:
       - uses: actions/checkout@v4
@@ -34,23 +34,12 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: .ci/run
 
-  oldest:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    container: rust:1.95-bookworm
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/prepare
-      - run: deploy/test --long oldest
-
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 10g
       # The package tests mount overlays, which cannot lie on the container's own.
       volumes: [/tmp]
@@ -92,7 +81,7 @@ jobs:
         run: |
           list=$(deploy/test --list)
           parts=$(echo "$list" | sed '1,/^Parts of --long/d' | awk '{ print $1 }' | split -n "r/$SHARE")
-          echo "PARTS=$(echo "$parts" | grep -vxE 'programs|oldest|kubernetes' | xargs)" >>"$GITHUB_ENV"
+          echo "PARTS=$(echo "$parts" | grep -vxE 'programs|kubernetes' | xargs)" >>"$GITHUB_ENV"
       - run: echo "$CHOSEN $PARTS" | xargs deploy/test --long programs
 
   release:
@@ -100,7 +89,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     strategy:
       matrix:
@@ -123,7 +112,7 @@ jobs:
 
   # A draft, which a maintainer publishes.
   publish:
-    needs: [ci, oldest, release]
+    needs: [ci, release]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -1,7 +1,7 @@
 //! The time to wait before the next attempt. It doubles each time, within bounds, and is random, so that
 //! clients do not try again in step.
 
-use rand::Rng;
+use rand::RngExt;
 use std::time::Duration;
 
 /// The upper bound of the first wait.

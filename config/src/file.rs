@@ -4,7 +4,7 @@ use crate::problem::Problem;
 use crate::value::{Content, Typed, Value};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use toml_edit::{ImDocument, Item, TableLike, TomlError};
+use toml_edit::{Item, TableLike, TomlError};
 
 /// Stands for bytes that are no UTF-8.
 const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
@@ -12,7 +12,8 @@ const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
 /// Reads the text of the file with this name.
 pub(crate) fn parse(name: &str, bytes: &[u8]) -> Result<Value, Vec<Problem>> {
     let text = decode(bytes);
-    let document = ImDocument::parse(text.as_str()).map_err(|error| vec![syntax(name, &text, &error)])?;
+    let document =
+        toml_edit::Document::parse(text.as_str()).map_err(|error| vec![syntax(name, &text, &error)])?;
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut reader = Reader { name, text: &text, line_ends, problems: Vec::new() };
     let root = Value { place: name.to_owned(), content: reader.table(document.as_table(), name) };
@@ -22,7 +23,7 @@ pub(crate) fn parse(name: &str, bytes: &[u8]) -> Result<Value, Vec<Problem>> {
 /// The text of a file, by its byte-order mark. Without one it is UTF-8.
 pub fn decode(bytes: &[u8]) -> String {
     let wide = |number: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| number([pair[0], pair[1]])).collect();
+        let units: Vec<u16> = bytes[2..].as_chunks().0.iter().copied().map(number).collect();
         String::from_utf16_lossy(&units)
     };
     match bytes {
@@ -132,5 +133,5 @@ fn syntax(name: &str, text: &str, error: &TomlError) -> Problem {
 /// Whether a value without quotes is no number, truth or time either, like `64MB` or `10.1.0.10`.
 fn is_bare_text(value: &str) -> bool {
     let is_bare = value.starts_with(|first: char| !matches!(first, '"' | '\'' | '[' | '{' | '#'));
-    is_bare && ImDocument::parse(format!("key = {value}")).is_err()
+    is_bare && toml_edit::Document::parse(format!("key = {value}")).is_err()
 }

@@ -14,7 +14,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use rand::Rng;
+use rand::RngExt;
 
 use super::emulated_network::EmulatedNetwork;
 use super::run_dir::User;

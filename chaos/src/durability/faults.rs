@@ -10,7 +10,7 @@ use crate::wait::Wait;
 use anyhow::ensure;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::fmt;
 use std::time::Duration;

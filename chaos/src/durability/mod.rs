@@ -11,7 +11,7 @@ use crate::union::stage::{ALL, Layout, Stage, UNION, group};
 use anyhow::{Context, ensure};
 use faults::Fault;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use writers::{Pace, TABLE, Writers};

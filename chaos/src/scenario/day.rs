@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use regent_core::log::replication::Mode;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use regent_core::log::replication::{DEFAULT_RPO, Mode};
 
 use super::fault::{Fault, Kind, Needs, Row, TABLE, Wants};

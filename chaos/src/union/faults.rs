@@ -8,7 +8,7 @@ use crate::cluster::ways::Ways;
 use anyhow::ensure;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The schema, transactions and migrations of an application that writes the same rows in every region.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Tables that merge rules alone can share.

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 
 use super::terms::Terms;
@@ -79,10 +79,7 @@ impl Link {
     pub fn new(terms: Terms, seed: u64, way: Way) -> Link {
         let mut bytes = [0; 32];
         let places = [seed, way.from as u64, way.to as u64];
-        bytes
-            .chunks_exact_mut(8)
-            .zip(places)
-            .for_each(|(to, place)| to.copy_from_slice(&place.to_le_bytes()));
+        bytes.as_chunks_mut().0.iter_mut().zip(places).for_each(|(to, place)| *to = place.to_le_bytes());
         Link {
             terms,
             cut: false,

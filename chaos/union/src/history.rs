@@ -1,14 +1,14 @@
 //! States that can occur together: those of a random history of one row in three regions.
 
 use crate::State;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeMap;
 
 const ELEMENTS: [&str; 3] = ["a", "b", "c"];
 
 /// So many states, in the order in which they were written. The regions have the numbers 11 to 13.
-pub fn random_states(random: &mut impl Rng, count: usize) -> Vec<State> {
+pub fn random_states(random: &mut impl RngExt, count: usize) -> Vec<State> {
     let mut regions = [(1_u64, State::default()), (1, State::default()), (1, State::default())];
     let mut states: Vec<State> = Vec::new();
     while states.len() < count {
@@ -33,7 +33,7 @@ pub fn random_states(random: &mut impl Rng, count: usize) -> Vec<State> {
     states
 }
 
-fn write(state: &mut State, region: u64, timeline: u64, random: &mut impl Rng) {
+fn write(state: &mut State, region: u64, timeline: u64, random: &mut impl RngExt) {
     let is_new = !state.is_alive();
     if is_new {
         *state = State { generation: state.generation + 1, max: -100, min: 100, ..State::default() };

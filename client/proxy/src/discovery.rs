@@ -139,7 +139,7 @@ pub(crate) async fn follow(group: Arc<Group>, is_configured: bool) {
     };
     let mut logged_mode = None;
     let mut nearest = 0..0;
-    for round in 0_u64.. {
+    for round in 0..u64::MAX {
         let settings = group.shared.settings();
         if round % ROUNDS_PER_CHOICE == 0 || nearest.is_empty() || nearest.end > settings.nodes.len() {
             nearest = 0..settings.nodes.len();

@@ -6,7 +6,7 @@ use super::peers::{MAX_MESSAGE, Peers};
 use crate::node::{Handle, Input, Outbox};
 use crate::peer_channel::PeerChannel;
 use crate::raft::{Raft, Replicated, Settings};
-use rand::Rng;
+use rand::RngExt;
 use regent_core::ids::NodeId;
 use regent_core::log::level::Outdated;
 use regent_core::message::ToNode;

@@ -100,7 +100,7 @@ static GREETINGS: Semaphore = Semaphore::const_new(100);
 
 /// Watches all groups, and goes to the next node when one fails. `present` counts the watchers that are served.
 async fn watch(dialer: Dialer, nodes: Arc<Vec<String>>, first: usize, present: Arc<AtomicUsize>) {
-    for at in first.. {
+    for at in first..usize::MAX {
         let target = dialer.to(&nodes[at % nodes.len()], LIMITS, None).unwrap();
         let greeting = GREETINGS.acquire().await.unwrap();
         let connected = target.connect().await;

@@ -5,7 +5,7 @@ use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 pub async fn with_table<'a>(server: &'a Server, definition: &str, rules: &str) -> Regions<'a> {
@@ -79,7 +79,7 @@ async fn no_region_shows_a_write_without_all_that_its_writer_saw() {
         let mut regions = with_table(&server, "(id int primary key, seen int[])", "").await;
         let mut standby = None;
         for step in 2..300u32 {
-            let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+            let [from, to] = ALL.sample_array(&mut random).unwrap();
             if step % 50 == 0 {
                 // A mesh, a hub, and a pair with a region that has only standby links.
                 let topologies =
@@ -151,7 +151,7 @@ async fn compare_applies(kind: Kind) {
         let empty = Regions::of_kind(&server, kind, None).await;
         let mut regions = add_table(empty, TABLE, "high=max stock=counter tags=set options=map").await;
         for step in 0..60 {
-            let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+            let [from, to] = ALL.sample_array(&mut random).unwrap();
             assert_eq!(regions.sql(random.random_range(1..=3), &random_statement(&mut random)).await, "");
             let rows = regions.take(from, to).await;
             let agent = regions.region(to).agent.client();

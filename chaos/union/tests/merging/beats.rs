@@ -4,7 +4,7 @@ use crate::regions::{ALL, Kind, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const TABLES: &str = "
 create table account (id int primary key, balance int not null); insert into account select generate_series(1, 3), 0;
@@ -55,7 +55,7 @@ async fn run(kind: Kind, default_seeds: u64) {
         }
         let readable = if seed % 3 == 2 { 1 } else { 2 };
         for _ in 0..300 {
-            let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+            let [from, to] = ALL.sample_array(&mut random).unwrap();
             match random.random_range(0..100) {
                 0..35 => drop(regions.sql(from, &random_write(&mut random)).await), // a constraint may refuse it
                 35..50 => {

@@ -4,7 +4,7 @@ use crate::regions::{ALL, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ async fn all_regions_end_with_the_rows_of_home_and_no_insert_vanishes_unrecorded
         let mut expected = BTreeSet::new();
         let mut standby = None;
         for step in 0..200 {
-            let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+            let [from, to] = ALL.sample_array(&mut random).unwrap();
             let before = ids(&regions, from, IDS).await;
             let answer = regions.sql(from, &random_write(&mut random, step)).await;
             assert!(answer.is_empty() || answer.contains("violates"), "seed {seed}, step {step}: {answer}");

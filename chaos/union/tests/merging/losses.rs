@@ -4,7 +4,7 @@ use crate::regions::{ALL, Kind, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
 const TABLE: &str = "create table item (id int primary key, a int, b int); insert into item select generate_series(1, 3), 0, 0";
@@ -37,7 +37,7 @@ async fn account_for_values(kind: Kind) {
         regions.share("item", "").await.unwrap();
         let mut unaccounted = BTreeSet::new();
         for value in 1..300 {
-            let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+            let [from, to] = ALL.sample_array(&mut random).unwrap();
             let column = if random.random() { "a" } else { "b" };
             let row = random.random_range(1..=3);
             let write = format!(

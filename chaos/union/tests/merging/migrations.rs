@@ -7,7 +7,7 @@ use crate::regions::{ALL, Mutant, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -300,7 +300,7 @@ fn random_statement(random: &mut StdRng, kind: &str, id: u32) -> String {
         let row = format!("(select {column} from {table} order by hashint8(id + $id) limit 1)");
         statement = statement.replace(name, &row);
     }
-    let [one, other] = ["a", "b", "c"].choose_multiple_array(random).unwrap();
+    let [one, other] = ["a", "b", "c"].sample_array(random).unwrap();
     let number = random.random_range(0..9).to_string();
     statement.replace("$id", &id.to_string()).replace("$n", &number).replace("$c", one).replace("$d", other)
 }
@@ -328,7 +328,7 @@ async fn run(server: &Server, seed: u64) {
     let mut expected = ids(&regions, 1, IDS).await;
     let mut increments = 0..=0;
     for step in 0..60 {
-        let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+        let [from, to] = ALL.sample_array(&mut random).unwrap();
         let may_be_lost = standby.is_some() && failing == Some(from);
         let before = ids(&regions, from, IDS).await;
         let write = random_statement(&mut random, "writes", step);

@@ -375,8 +375,7 @@ impl Stream<'_> {
 /// Fails if the standby has WAL of the old timeline from beyond its end. Then it cannot follow.
 pub(crate) fn expect_within(report: &[u8], end: u64) -> Result<(), String> {
     let flushed_and_replayed = report.get(9..25).filter(|_| report[0] == b'r').unwrap_or_default();
-    let positions = flushed_and_replayed.chunks_exact(8);
-    let beyond = positions.filter_map(|bytes| bytes.try_into().ok()).any(|at| u64::from_be_bytes(at) > end);
+    let beyond = flushed_and_replayed.as_chunks().0.iter().any(|at| u64::from_be_bytes(*at) > end);
     if beyond { Err(DIVERGED.to_owned()) } else { Ok(()) }
 }
 

@@ -1,7 +1,7 @@
 use crate::lab::{Client, Lab, PATIENCE, TOKEN, query, summary};
 use hickory_proto::op::{Edns, Message, OpCode};
 use hickory_proto::rr::rdata::opt::EdnsOption;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use regent_client::Epoch;
 use regent_daemon::http::{HttpClient, Trust};
 use regent_daemon::{Daemon, Nodes};

@@ -128,7 +128,7 @@ impl<'a> Columns<'a> {
 
     /// The delimiter and the number of the first row that names most of the required columns.
     fn find_header(&self, text: &str) -> Result<(u8, usize), String> {
-        let candidates = [b',', b';', b'\t'].into_iter().flat_map(|delimiter| {
+        let candidates = b",;\t".iter().copied().flat_map(|delimiter| {
             records(text, delimiter).take(MOST_TITLE_ROWS).enumerate().map(move |(index, fields)| {
                 let heads = self.heads(&fields);
                 let absent = self.required.iter().copied().filter(|column| !heads.contains(&Some(column)));

@@ -81,7 +81,7 @@ impl Limit {
 
     pub(super) fn take(self: &Arc<Self>, pool: &Pool) -> Option<Slot> {
         let most = self.most().unwrap_or(usize::MAX);
-        self.used.fetch_update(Relaxed, Relaxed, |used| (used < most).then_some(used + 1)).ok()?;
+        self.used.try_update(Relaxed, Relaxed, |used| (used < most).then_some(used + 1)).ok()?;
         Some(Slot { limit: self.clone(), tally: pool.tally.clone() })
     }
 

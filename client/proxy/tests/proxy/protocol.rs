@@ -4,7 +4,7 @@ use crate::lab::*;
 use crate::raw::*;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use regent_proxy_core::frame::{message, query};
 
 const STATEMENTS: [&str; 15] = [

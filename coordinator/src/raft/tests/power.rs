@@ -117,7 +117,7 @@ async fn child() {
     let durability = all.into_iter().find(|durability| format!("{durability:?}") == wanted).unwrap();
     let size: usize = std::env::var(SIZE).unwrap().parse().unwrap();
     let disk = Disk::open(Path::new(&dir), "test", 1, durability).unwrap();
-    for number in disk.durable.scan("n/").len().. {
+    for number in disk.durable.scan("n/").len()..usize::MAX {
         disk.durable.put(&name(number), vec![b'x'; size]).await.unwrap();
         let mut out = std::io::stdout();
         writeln!(out, "acknowledged {number}").unwrap();

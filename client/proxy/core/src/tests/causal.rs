@@ -6,7 +6,7 @@ use crate::Time;
 use crate::position::{Lineage, Position};
 use crate::topology::{Observation, Role, Topology};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// A server's WAL: the timeline of each record. The LSN is the number of records.
 type Wal = Vec<u32>;

@@ -2,7 +2,7 @@
 
 use crate::lab::Lab;
 use crate::parking::PARKED;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -68,7 +68,7 @@ impl Client {
                 b'N' if matches!(field(&body, b'V'), b"DEBUG" | b"LOG") => continue,
                 // Drivers look at the routine of this error only.
                 b'E' if field(&body, b'C') == b"0A000" => format!("0A000 {}", text(field(&body, b'R'))),
-                b'E' | b'N' => [b'C', b'M', b'D'].map(|code| text(field(&body, code))).join(" "),
+                b'E' | b'N' => b"CMD".map(|code| text(field(&body, code))).join(" "),
                 b'T' => columns(&body[2..]),
                 _ => text(&body),
             };

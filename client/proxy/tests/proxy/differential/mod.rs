@@ -15,7 +15,7 @@ use alarms::Alarm;
 use client::{Answer, Client};
 use cuts::{Cut, Cutter};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use script::{Message, ROWS, Request, SCHEMA, SCRIPTS, Script};
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Random requests, in the shapes that drivers send. They do not depend on the answers, so errors are ignored.
 
 use crate::raw::parse;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use regent_proxy_core::frame::{message, query};

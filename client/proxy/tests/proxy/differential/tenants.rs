@@ -5,7 +5,7 @@ use super::script::{Message, Request};
 use crate::lab::*;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const CLIENTS: u64 = 18;
 const PIPELINES: usize = 40;

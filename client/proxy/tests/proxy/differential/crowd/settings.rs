@@ -1,7 +1,7 @@
 //! Random assignments to all that `pg_settings` lists, and to custom settings. PostgreSQL refuses many of them.
 
 use crate::server::Server;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

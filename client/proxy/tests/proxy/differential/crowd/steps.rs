@@ -6,7 +6,7 @@ use super::probes::PROBES;
 use super::settings::{Assignment, Catalog, SHOW_ALL};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sessions at a time. Session N takes the place of session N - `SEATS`. No pool is smaller, so pins starve nobody.
