@@ -81,6 +81,10 @@ pub async fn run(new_version: NewVersion) -> anyhow::Result<()> {
 
         let output = stage.regent("migrate green --finish --yes").await?;
         ensure!(output.status.code() == Some(REFUSED), "{}", processes::printed(&output));
+        let drop = "select pg_drop_replication_slot(slot_name) from pg_replication_slots where database = current_database()";
+        until("the slot is dropped", async || psql(stage, &server, DATABASE, drop).await).await?;
+        let is_named = |state: &super::stage::State| state.problem.as_ref().is_some_and(|text| text.contains("lost a slot"));
+        stage.until_state("it names the lost slot", is_named).await?;
         stage.migrate("--finish --force").await?;
         stage.until_tidy(&[(Side::Target, DATABASE)]).await?;
         let query = "select slot_name from pg_replication_slots union all select pubname from pg_publication

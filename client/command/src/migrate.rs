@@ -541,11 +541,8 @@ impl PlannedChange<'_, '_> {
             sleep(LATE_COUNT).await;
         }
         let (migration, progress) = self.look_at_migration(known).await?;
-        if counts_late_writes && progress.late_writes > 0 {
-            return Err(Failure::Refused(format!(
-                "the source has committed {} transactions since the cutover, which the target lacks: carry them over, and add --force",
-                progress.late_writes
-            )));
+        if counts_late_writes && let Some(doubt) = progress.doubt_about_source() {
+            return Err(Failure::Refused(format!("{doubt}: carry over what is missing, and add --force")));
         }
         if counts_late_writes && progress.stage != Stage::Ready && !progress.is_blocked {
             return Err(Failure::Refused(format!(

@@ -84,7 +84,25 @@ pub struct Progress {
     pub copy_ms: Option<u64>,
     /// Transactions that a foreign source has committed after the cutover.
     pub late_writes: u64,
+    /// That source has lost a slot, so further ones are not counted.
+    pub is_unwatched: bool,
     pub lacks_way_back: bool,
     /// The ticket of the last switch that was called off, and why.
     pub called_off: Option<(u64, String)>,
+}
+
+impl Progress {
+    /// Why a foreign source may have rows that the target lacks.
+    pub fn doubt_about_source(&self) -> Option<String> {
+        match self.late_writes {
+            _ if self.is_unwatched => Some(
+                "the source has lost a slot, so it is not known what it has committed since the cutover"
+                    .to_owned(),
+            ),
+            0 => None,
+            late => Some(format!(
+                "the source has committed {late} transactions since the cutover, which the target lacks"
+            )),
+        }
+    }
 }

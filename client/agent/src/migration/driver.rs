@@ -454,6 +454,10 @@ impl Driver<'_> {
         for index in 0..self.pairs.len() {
             let pair = &mut self.pairs[index];
             let Some(mark) = self.record.last_marks.get(&pair.database) else { continue };
+            if !has_slot(&mut pair.follower, &pair.slots[0]).await? {
+                self.migrator.update(|progress| progress.is_unwatched = true);
+                continue;
+            }
             let Some((count, position)) =
                 foreign::count_late_writes(&mut pair.follower, &pair.slots[0], mark).await?
             else {

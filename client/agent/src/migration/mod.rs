@@ -300,10 +300,7 @@ impl Migrator {
             Stage::Ready,
             if is_final { "no rollback is possible" } else { "both sides have the same rows" },
         );
-        let late = self.progress().late_writes;
-        let problem =
-            format!("the source has committed {late} transactions since the cutover, which the target lacks");
-        self.report((late > 0).then_some(problem), false, true);
+        self.report(self.progress().doubt_about_source(), false, true);
     }
 
     fn set_done(&self) {
