@@ -38,6 +38,9 @@ pub struct Figure {
     /// The same as numbers: the median transactions a second of its two sides.
     #[serde(skip_serializing_if = "Option::is_none")]
     tps: Option<[f64; 2]>,
+    /// The ratio in each round.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ratios: Vec<f64>,
 }
 
 impl Row for Figure {
@@ -56,8 +59,13 @@ pub async fn measure(args: &Args) -> anyhow::Result<Vec<Figure>> {
     let [_, proxy, _] = local.fronts;
     let sessions = local.open_sessions(proxy, args.sessions).await?;
     let name = format!("MB for {} idle clients", sessions.len());
-    let mut figures =
-        vec![Figure { name, value: used(proxy.pid)?.rss as f64 / 1e6, detail: String::new(), tps: None }];
+    let mut figures = vec![Figure {
+        name,
+        value: used(proxy.pid)?.rss as f64 / 1e6,
+        detail: String::new(),
+        tps: None,
+        ratios: Vec::new(),
+    }];
     drop(sessions);
     for script in ["select-only", "tpcb-like"] {
         for protocol in ["simple", "prepared"] {
@@ -109,6 +117,7 @@ async fn compare(local: &Local, script: &str, protocol: &str, args: &Args) -> an
             value: super::throughput::median_ratio(one, other),
             detail: format!("{first:.0} and {second:.0} tps"),
             tps: Some([first, second]),
+            ratios: one.iter().zip(other).map(|(rate, base)| rate / base).collect(),
         })
     });
     Ok(figures.collect())
@@ -148,5 +157,6 @@ async fn short_connections() -> anyhow::Result<Figure> {
         value: median / f64::from(DISTANCE_MS),
         detail: format!("{median:.0} ms, {DISTANCE_MS} ms from the primary"),
         tps: None,
+        ratios: Vec::new(),
     })
 }
