@@ -46,15 +46,17 @@ pub struct RunDir {
     _held: Held,
 }
 
+/// The directory of this build's programs. Cargo puts test programs some levels below it.
+pub fn build_dir() -> anyhow::Result<PathBuf> {
+    let own = std::env::current_exe()?;
+    let dir = own.ancestors().find(|dir| dir.join("regentd").exists()).or(own.parent());
+    Ok(dir.context("a program lives in a directory")?.to_path_buf())
+}
+
 impl Programs {
     /// The programs beside the running one, and a PostgreSQL.
     pub fn find() -> anyhow::Result<Programs> {
-        let own = std::env::current_exe()?;
-        let mut bin_dir = own.parent().context("a program lives in a directory")?.to_path_buf();
-        if bin_dir.ends_with("deps") {
-            bin_dir.pop();
-        }
-        let programs = Programs::of_build(bin_dir)?;
+        let programs = Programs::of_build(build_dir()?)?;
         for name in ["regentd", "regent-agent", "regent", "regent-chaos"] {
             programs.require(name)?;
         }

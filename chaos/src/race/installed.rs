@@ -20,11 +20,7 @@ impl Peers {
     pub fn find() -> anyhow::Result<Option<Peers>> {
         let dir = match std::env::var_os("REGENT_PEERS") {
             Some(dir) => PathBuf::from(dir),
-            None => {
-                let own = std::env::current_exe()?;
-                let built = own.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
-                built.context("a program lives in a directory")?.join("../peers")
-            }
+            None => crate::cluster::run_dir::build_dir()?.join("../peers"),
         };
         let Ok(dir) = dir.canonicalize() else { return Ok(None) };
         let peers = Peers { dir };

@@ -140,8 +140,8 @@ pub fn library(build: Build) -> &'static Path {
         Build::FenceAlone => ("gate-fence-alone", "-Werror"),
     };
     LIBRARIES[build as usize].get_or_init(|| {
-        // Cargo gives CARGO_TARGET_TMPDIR to no library. Test programs are in TARGET/PROFILE/deps.
-        let mut dir = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tmp").join(name);
+        // Cargo gives CARGO_TARGET_TMPDIR to no library. Test programs are in TARGET/PROFILE/build/CRATE/HASH/out.
+        let mut dir = std::env::current_exe().unwrap().ancestors().nth(6).unwrap().join("tmp").join(name);
         let mut flags = format!("{flags} -DREGENT_GATE_CHECKED");
         if is_sanitized() {
             dir.set_extension("sanitized");
