@@ -194,7 +194,7 @@ fn what_is_wrong_is_said_with_its_place_and_an_example() {
         ),
         ("id = 1\n", "", "x.toml:4: nodes.id: missing. Add it, like id = 1"),
         ("region = \"us-east\"", "", "x.toml: region: missing. Add it, like region = \"us-east\""),
-        ("\"us-east\"", "us-east", "x.toml:1: this line is not valid TOML: invalid string"),
+        ("\"us-east\"", "us-east", "x.toml:1: this line is not valid TOML: string values must be quoted"),
         ("\"us-east\"", "us-east", "; a text needs quotes, like region = \"us-east\""),
         ("\"64MB\"", "64MB", "; a text needs quotes"),
         ("\"10.1.0.10:7400\"", "10.1.0.10:7400", "; a text needs quotes"),
