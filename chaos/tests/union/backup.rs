@@ -38,18 +38,20 @@ async fn expect_status(stage: &Stage, words: &str) -> anyhow::Result<()> {
     .await
 }
 
-async fn back_up(stage: &Stage) -> anyhow::Result<()> {
+/// Gives the first region a repository, and waits for its first backup.
+pub async fn back_up(stage: &Stage) -> anyhow::Result<()> {
     let repository = stage.cluster.run_dir().path().join("backups");
     stage.cluster.run_dir().make(&repository)?;
-    let machine = &stage.machines[0];
-    let path = machine.dir.join("agent.toml");
-    fs::write(
-        &path,
-        format!("{}\n[backup]\ndirectory = '{}'\n", fs::read_to_string(&path)?, repository.display()),
-    )?;
-    kill(Pid::from_raw(stage.cluster.service_pid(machine.agent)?.try_into()?), Signal::SIGHUP)?;
-    expect_status(stage, "archive_mode").await?;
-    stage.succeed("restart shop-us-east-a --yes").await?;
+    for machine in stage.machines.iter().rev().filter(|machine| machine.region == 0) {
+        let path = machine.dir.join("agent.toml");
+        fs::write(
+            &path,
+            format!("{}\n[backup]\ndirectory = '{}'\n", fs::read_to_string(&path)?, repository.display()),
+        )?;
+        kill(Pid::from_raw(stage.cluster.service_pid(machine.agent)?.try_into()?), Signal::SIGHUP)?;
+        expect_status(stage, "archive_mode").await?;
+        stage.insist(&format!("restart {} --yes", machine.name)).await?;
+    }
     expect_status(stage, "restorable from").await
 }
 

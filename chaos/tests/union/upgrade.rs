@@ -100,6 +100,12 @@ async fn life(stage: &mut Stage) -> anyhow::Result<()> {
 /// The steps of `docs/upgrade.md`. While a region is drained, each version of its proxy writes to a region that has not
 /// been upgraded yet, or to one that has.
 async fn drained_regions(stage: &mut Stage) -> anyhow::Result<()> {
+    let has_pools_and_backups = !std::env::var("REGENT_TEST_FROM")?.starts_with("1.0.");
+    if has_pools_and_backups {
+        stage.cluster.pool_size = Some(8);
+        Box::pin(crate::backup::back_up(stage)).await?;
+        stage.until_calm().await?;
+    }
     let mut load = shop_behind_proxies(stage).await?;
     for region in ALL.into_iter().rev() {
         load.announce(&format!("{} is drained and upgraded", REGIONS[region]));
@@ -121,8 +127,17 @@ async fn drained_regions(stage: &mut Stage) -> anyhow::Result<()> {
         renew_setup(stage, region).await?;
     }
     until_all_have(stage, PACKS, "t|t").await?;
+    let time = stage.as_superuser(0, "select now()").await?.replace(' ', "T");
     load.until_written(0, 20).await?;
-    judge_with_proxies(stage, load).await
+    judge_with_proxies(stage, load).await?;
+    if has_pools_and_backups {
+        // From the release's backup, through the WAL of both versions.
+        println!(
+            "{}",
+            stage.succeed(&format!("restore shop-us-east --target-time {time} --rehearse")).await?
+        );
+    }
+    Ok(())
 }
 
 /// No region is drained, so sessions move when their server stops.
