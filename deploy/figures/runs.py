@@ -34,10 +34,10 @@ RUNS = {
     "race": Run(f"{CHAOS} race --only regent,patroni --fault region,cut,agent,hung,switchover"),
     "race-tuned": Run(f"{CHAOS} race --only patroni-fastest --fault region"),
     "routes": Run(f"{CHAOS} bench proxy --section failover,switchover --mode async --trials 5 --host-list-trials 1"),
-    "throughput": Run(f"{CHAOS} bench proxy --section throughput,memory --clients 32 --rounds 3 --sessions 250", True),
-    "pooling": Run(f"{CHAOS} bench proxy --section pooling --rounds 3 --seconds 3", True),
+    "throughput": Run(f"{CHAOS} bench proxy --section throughput,memory --clients 32 --rounds 5 --seconds 4 --sessions 250", True),
+    "pooling": Run(f"{CHAOS} bench proxy --section pooling --rounds 5 --seconds 4", True),
     "reads": Run(f"{CHAOS} bench proxy --section reads --rounds 1"),
-    "modes": Run(f"{CHAOS} bench modes --sessions 16 --rounds 3 --seconds 3"),
+    "modes": Run(f"{CHAOS} bench modes --sessions 16 --rounds 5 --seconds 5"),
     "edge": Run(f"{CHAOS} demo --edge --once"),
     "dns-outage": Run(f"{ROUTING} outage"),
     "gdnsd-outage": Run(f"{ROUTING} gdnsd"),
@@ -45,10 +45,10 @@ RUNS = {
     "stale-pages": Run(f"{ROUTING} stale"),
     "union-peak": Run(f"{CHAOS} bench union --only mesh --cases peak --seconds 60 --runs 3", True),
     "union-cost": Run(
-        f"{CHAOS} bench union --only mesh --cases idle,first,wide,shop,hot,tables,update,delete --seconds 15 --runs 1", True
+        f"{CHAOS} bench union --only mesh --cases idle,first,wide,shop,hot,tables,update,delete --seconds 15 --runs 3", True
     ),
     "union-hub": Run(f"{CHAOS} bench union --only hub,loss --cases shop --seconds 15 --runs 1", True),
-    "union-disk": Run(f"{CHAOS} bench union --only standbys --cases peak --seconds 15 --runs 1"),
+    "union-disk": Run(f"{CHAOS} bench union --only standbys --cases peak --seconds 15 --runs 3"),
     "idle": Run(f"{CHAOS} bench idle --seconds 60"),
     "fleet": Run(f"{CHAOS} bench fleet --groups 100 --seconds 30"),
 }

@@ -25,6 +25,18 @@ def spread(values: Sequence[float]) -> str:
     return f"{median(values):,.0f} ({max(values):,.0f})" if len(values) > 1 else f"{values[0]:,.0f}"
 
 
+def ratio(middle: float, low: float, high: float) -> str:
+    """A range that is wider than the distance from 1 stands alone: its middle would claim more than was measured."""
+    ends = f"{cell(low)} to {cell(high)}" if high >= 2 else f"{low:.2f} to {high:.2f}"
+    if high - low >= abs(middle - 1):
+        return ends
+    return f"{cell(middle) if high >= 2 else f'{middle:.2f}'} ({ends})"
+
+
+def ratio_of_rounds(ratios: Sequence[float]) -> str:
+    return ratio(median(ratios), min(ratios), max(ratios))
+
+
 def find(rows: Iterable[Any], **fields: object) -> Any:
     [row] = [row for row in rows if fields.items() <= row.items()]
     return row
@@ -116,7 +128,9 @@ def patroni(results: Results) -> str:
         ours = race_cells(race_trial(results, "regent", fault)) if peer == "patroni" else ("", "")
         theirs = race_cells(race_trial(results, peer, fault))
         rows.append((name, ours[0], theirs[0], ours[1], theirs[1]))
-    return table(["Fault", "Write gap: Regent", "Patroni", "Rows lost: Regent", "Patroni"], rows)
+    text = table(["Fault", "Write gap: Regent", "Patroni", "Rows lost: Regent", "Patroni"], rows)
+    note = "\n\n† The emulated links were late, as happens on busy CPUs, so the time is less exact."
+    return text + note if "†" in text else text
 
 
 def routes(results: Results) -> str:
@@ -142,12 +156,13 @@ def throughput(results: Results) -> str:
     for route in ["direct", "proxy", "haproxy", "pgbouncer"]:
         row: list[object] = [ROUTES[route]]
         for script in ["select-only", "tpcb-like"]:
-            found = find(run["throughput"], route=route, script=script)
+            found, direct = (find(run["throughput"], route=name, script=script) for name in [route, "direct"])
             cpu = "" if route == "direct" else f" ({median(found['cpu_us_per_transaction']):.0f} µs)"
-            row.append(f"{median(found['tps']):,.0f}{cpu}")
+            ratios = [rate / base for rate, base in zip(found["tps"], direct["tps"], strict=True)]
+            row += [f"{median(found['tps']):,.0f}{cpu}", "" if route == "direct" else ratio_of_rounds(ratios)]
         memory = "" if route == "direct" else find(run["memory"], route=route, has_backends=True)["kb_per_session"]
         rows.append([*row, memory])
-    return table(["Route", "select-only", "tpcb-like", "kB per idle session"], rows)
+    return table(["Route", "select-only", "Ratio", "tpcb-like", "Ratio", "kB per idle session"], rows)
 
 
 def pooling(results: Results) -> str:
@@ -156,7 +171,7 @@ def pooling(results: Results) -> str:
     for load in ["select-only, simple", "select-only, prepared", "tpcb-like, simple", "tpcb-like, prepared"]:
         peer = figures[f"{load}: regent-proxy / PgBouncer"]
         tenants = figures[f"{load}: with tenants / without"]
-        rows.append((load, *peer["tps"], f"{peer['value']:.2f}", f"{tenants['value']:.2f}"))
+        rows.append((load, *peer["tps"], ratio_of_rounds(peer["ratios"]), ratio_of_rounds(tenants["ratios"])))
     return (
         table(["pgbench", "`regent-proxy`", "PgBouncer", "Ratio", "Relative throughput with a `SET` per tenant"], rows)
         + f"\n\nWith 10,000 idle clients, the proxy used {figures['MB for 10000 idle clients']['value']:.0f} MB. To connect, "
@@ -169,9 +184,12 @@ def modes(results: Results) -> str:
     rows = []
     for mode in dict.fromkeys(row["mode"] for row in results["modes"]):
         found = [find(results["modes"], mode=mode, script=script) for script in scripts]
-        name = "Plain replication" if mode.startswith("plain") else f"`{mode}`"
-        rows.append((name, *(f"{median(row['tps']):,.0f} ({median(row['ratio']):.2f})" for row in found)))
-    return table(["Mode", *scripts], rows)
+        is_plain = mode.startswith("plain")
+        cells: list[object] = ["Plain replication" if is_plain else f"`{mode}`"]
+        for row in found:
+            cells += [median(row["tps"]), "" if is_plain else ratio_of_rounds(row["ratio"])]
+        rows.append(cells)
+    return table(["Mode", scripts[0], "Ratio", scripts[1], "Ratio"], rows)
 
 
 def read_figure(name: str, value: float) -> str:
@@ -269,8 +287,10 @@ def union(results: Results) -> str:
     rows = []
     for run, figure, name in UNION:
         row = find(results[run]["rows"], name=figure)
-        values = [row["regent"]["median"], row["pglogical"]["median"], row["ratio"]]
-        rows.append((name, *("" if value is None else value for value in values)))
+        # A run that has not kept its lag counts as 0 in the median, and has no ratio.
+        ours, theirs = ([value for value in row[system]["values"] if value] for system in ["regent", "pglogical"])
+        peer = [row["pglogical"]["median"], ratio(row["ratio"], min(ours) / max(theirs), max(ours) / min(theirs))] if theirs else ["", ""]
+        rows.append((name, row["regent"]["median"], *peer))
     lost = find(results["union-hub"]["rows"], name="loss.lost_ms")["regent"]["values"]
     return (
         table(["Measurement", "Regent", "pglogical", "Ratio"], rows)

@@ -38,6 +38,7 @@ macro_rules! readable {
 
 mod v1_0;
 mod v1_1;
+mod v1_2;
 
 structs! {
     Assignment: Clone, Eq, Debug {
