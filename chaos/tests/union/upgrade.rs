@@ -131,7 +131,6 @@ async fn drained_regions(stage: &mut Stage) -> anyhow::Result<()> {
     load.until_written(0, 20).await?;
     judge_with_proxies(stage, load).await?;
     if has_pools_and_backups {
-        // From the release's backup, through the WAL of both versions.
         println!(
             "{}",
             stage.succeed(&format!("restore shop-us-east --target-time {time} --rehearse")).await?
