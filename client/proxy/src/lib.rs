@@ -154,6 +154,8 @@ impl Settings {
 
 /// What all groups share.
 struct Shared {
+    /// Random, for each process.
+    id: u64,
     settings: Mutex<Arc<Settings>>,
     /// Toward nodes and visitors over HTTP.
     tls: Option<Tls>,
@@ -192,6 +194,7 @@ impl Shared {
             + 32 * (1 + settings.config.groups.len() + 2 * settings.config.unions.len());
         let help = "How long transactions waited for a server or for replay, unless their session stayed at the primary.";
         Shared {
+            id: rand::random(),
             settings: Mutex::new(Arc::new(settings)),
             tls,
             texts: Mutex::default(),

@@ -14,7 +14,7 @@ use regent_proxy_core::reads::Known;
 use regent_proxy_core::startup::Startup;
 use regent_proxy_core::{Tier, Time};
 use regent_runtime::lock::Lock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,20 +32,36 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 /// How often a peer is asked while no read needs it, and how long a read waits for it.
 const INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Counts the proxies of this region by their [`Group::application_name`], whose end PostgreSQL may have cut.
-const NEIGHBOURS: &str = "SELECT count(DISTINCT (client_addr, left(split_part(application_name, ' ', 6), 8))) - 1 \
-    FROM pg_stat_activity WHERE usename = current_user AND application_name LIKE 'proxy %' \
-    AND state_change > now() - interval '10 s' \
-    AND split_part(application_name, ' ', 5) = split_part(current_setting('application_name'), ' ', 5)";
+/// Counts the other proxies of this region by their [`Group::application_name`]. PostgreSQL cuts that at 63 bytes, so the
+/// connections of one proxy may show more or less of its name.
+const NEIGHBOURS: &str = "WITH seen AS (\
+        SELECT coalesce(host(client_addr), '') || ' ' || split_part(application_name, ' ', 6) AS proxy, \
+            octet_length(application_name) = 63 AS is_cut \
+        FROM pg_stat_activity WHERE usename = current_user AND application_name LIKE 'proxy %' \
+        AND state_change > now() - interval '10 s' \
+        AND split_part(application_name, ' ', 5) = split_part(current_setting('application_name'), ' ', 5)) \
+    SELECT count(DISTINCT proxy) - 1 FROM seen WHERE NOT (is_cut AND EXISTS (\
+        SELECT FROM seen longer WHERE longer.proxy <> seen.proxy AND starts_with(longer.proxy, seen.proxy)))";
 
 type Answer = oneshot::Sender<Option<Known>>;
+
+/// Whom an address in `peers` leads to.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Reached {
+    /// Nobody, this proxy itself, or one of another region or other groups.
+    NoNeighbour,
+    /// By its [`identity`].
+    Neighbour(String),
+    /// By its address: it is silent, or older than 1.2.0.
+    Unknown(String),
+}
 
 /// Its task ends when this is dropped.
 #[derive(Clone)]
 struct Peer {
     questions: mpsc::UnboundedSender<Answer>,
     is_silent: Arc<AtomicBool>,
-    is_refused: Arc<AtomicBool>,
+    reached: Arc<Mutex<Reached>>,
 }
 
 #[derive(Default)]
@@ -58,14 +74,14 @@ impl Peers {
         for address in addresses {
             peers.entry(address.clone()).or_insert_with(|| {
                 let (questions, receiver) = mpsc::unbounded_channel();
-                let [is_silent, is_refused] =
-                    [true, false].map(|at_first| Arc::new(AtomicBool::new(at_first)));
+                let is_silent = Arc::new(AtomicBool::new(true));
+                let reached = Arc::new(Mutex::new(Reached::Unknown(address.clone())));
                 let caller =
                     Caller { group: group.clone(), address: address.clone(), wire: None, refused: None };
                 group
                     .shared
-                    .spawn("peer connection", caller.run(receiver, is_silent.clone(), is_refused.clone()));
-                Peer { questions, is_silent, is_refused }
+                    .spawn("peer connection", caller.run(receiver, is_silent.clone(), reached.clone()));
+                Peer { questions, is_silent, reached }
             });
         }
     }
@@ -97,13 +113,21 @@ pub(crate) async fn lacking(group: &Group, instance: &Instance) -> Option<String
         return None;
     }
     let others: usize = instance.query(NEIGHBOURS.to_owned()).await?.rows.first()?.parse().ok()?;
-    let asked = group.peers.0.locked().values().filter(|peer| !peer.is_refused.load(Relaxed)).count();
+    let mut reached: BTreeSet<Reached> =
+        group.peers.0.locked().values().map(|peer| peer.reached.locked().clone()).collect();
+    reached.remove(&Reached::NoNeighbour);
+    let asked = reached.len();
     (asked < others).then(|| {
         format!(
             "peers reaches {asked} of the {others} other proxies of this region, so causal reads can miss writes. \
              List the strong port of each; `regent status` names them"
         )
     })
+}
+
+/// Tells this process from all others, and names its region.
+fn identity(group: &Group) -> String {
+    format!("{} {}", group.shared.settings().config.region, group.shared.id)
 }
 
 impl Peer {
@@ -130,25 +154,25 @@ impl Caller {
         mut self,
         mut questions: mpsc::UnboundedReceiver<Answer>,
         is_silent: Arc<AtomicBool>,
-        is_refused: Arc<AtomicBool>,
+        reached: Arc<Mutex<Reached>>,
     ) {
         let mut batch = Vec::new();
         // One question serves all reads that arrived before it was sent.
         while timeout(INTERVAL, questions.recv_many(&mut batch, usize::MAX)).await != Ok(0) {
-            let position = self.position().await;
+            let (position, whom) = self.position().await;
             is_silent.store(position.is_none(), Relaxed);
-            is_refused.store(self.refused.is_some(), Relaxed);
+            *reached.locked() = whom;
             for answer in batch.drain(..) {
                 let _ = answer.send(position);
             }
         }
     }
 
-    async fn position(&mut self) -> Option<Known> {
+    async fn position(&mut self) -> (Option<Known>, Reached) {
         let began = now();
         let refused = self.refused.take();
         match timeout(PATIENCE, self.call()).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(position) => position,
+            Ok(answer) => answer,
             Err(Failure::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => {
                 if refused.is_none_or(|refused| now() > refused + WARM_UP / 2) {
                     self.group.topology().miss_positions(now());
@@ -161,7 +185,7 @@ impl Caller {
                     ));
                 }
                 self.refused = Some(began);
-                Some(Known::default())
+                (Some(Known::default()), Reached::NoNeighbour)
             }
             Err(failure) => {
                 warn_rarely(format!(
@@ -169,12 +193,12 @@ impl Caller {
                      gone for good, remove it from peers and reload",
                     self.address
                 ));
-                None
+                (None, Reached::Unknown(self.address.clone()))
             }
         }
     }
 
-    async fn call(&mut self) -> Result<Option<Known>, Failure> {
+    async fn call(&mut self) -> Result<(Option<Known>, Reached), Failure> {
         let mut wire = match self.wire.take() {
             Some(wire) => wire,
             None => self.connect().await?,
@@ -184,7 +208,15 @@ impl Caller {
         // A proxy of 1.0.0 sends only the required position, which is never the lower one.
         let [required, shown] =
             [reply.rows.first(), reply.rows.last()].map(|row| row.and_then(|text| Position::parse(text)));
-        Ok(required.zip(shown).map(|(required, shown)| Known { required, shown }))
+        let region = format!("{} ", self.group.shared.settings().config.region);
+        let reached = match &reply.rows[..] {
+            [_, theirs, _] if theirs.starts_with(&region) && *theirs != identity(&self.group) => {
+                Reached::Neighbour(theirs.clone())
+            }
+            [_, _, _] => Reached::NoNeighbour,
+            _ => Reached::Unknown(self.address.clone()),
+        };
+        Ok((required.zip(shown).map(|(required, shown)| Known { required, shown }), reached))
     }
 
     /// SCRAM with channel binding proves each proxy to the other, so no certificate is checked.
@@ -201,18 +233,23 @@ impl Caller {
     }
 }
 
-/// Answers an authenticated peer. Each of its queries is the name of a group.
+/// Answers an authenticated peer. Each of its queries is the name of a group. Older proxies read only the first
+/// and the last row, so the [`identity`] stands between them.
 pub(crate) async fn answer(peer: &mut Wire, groups: &[Arc<Group>]) -> Result<(), Failure> {
     let ready = message(b'Z', &[b"I"]);
     peer.send(&ready).await?;
     while let (b'Q', body) = peer.receive().await? {
         let all = groups.iter().flat_map(Group::with_relatives);
-        let mut named = all.filter(|group| group.name.as_str().as_bytes() == split_string(&body).0);
-        let known = named.try_fold(Known::default(), |known, group| group.topology().known(&[Some(known)]));
-        drop(named);
+        let named: Vec<_> =
+            all.filter(|group| group.name.as_str().as_bytes() == split_string(&body).0).collect();
+        let known =
+            named.iter().try_fold(Known::default(), |known, group| group.topology().known(&[Some(known)]));
+        let own = named.first().map_or_else(|| "-".to_owned(), |group| identity(group));
         let row = |text: &str| message(b'D', &[&[0, 1], &(text.len() as u32).to_be_bytes(), text.as_bytes()]);
         let rows = match known {
-            Some(known) => [known.required, known.shown].map(|position| row(&position.to_string())).concat(),
+            Some(known) => {
+                [known.required.to_string(), own, known.shown.to_string()].map(|text| row(&text)).concat()
+            }
             None => row(""),
         };
         peer.send(&[&rows[..], &ready].concat()).await?;

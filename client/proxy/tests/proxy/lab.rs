@@ -92,8 +92,12 @@ async fn carry(
 }
 
 pub fn config(top: &str, group: &str) -> Config {
+    config_in("r", top, group)
+}
+
+pub fn config_in(region: &str, top: &str, group: &str) -> Config {
     let text = format!(
-        "region = 'r'\npassword = 'secret'\nhttp_listen = 'off'\n{top}\n[[nodes]]\naddress = '127.0.0.1:1'\n[[groups]]\n\
+        "region = '{region}'\npassword = 'secret'\nhttp_listen = 'off'\n{top}\n[[nodes]]\naddress = '127.0.0.1:1'\n[[groups]]\n\
          name = 'g'\nstrong = '127.0.0.1:0'\ncausal = '127.0.0.1:0'\neventual = '127.0.0.1:0'\n{group}"
     );
     Config::read(&Document::parse("test", text.as_bytes(), EXAMPLES).unwrap()).unwrap()

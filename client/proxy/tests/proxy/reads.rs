@@ -76,14 +76,34 @@ async fn the_proxies_of_a_region_share_their_writes() {
 #[tokio::test]
 async fn a_causal_port_tells_the_primary_of_a_missing_or_wrong_peer() {
     let mut lab = Lab::start(&[]).await;
-    let other = Proxy::start(config("name = 'other'", "")).unwrap();
-    lab.introduce(&other).await;
-    let closed = "127.0.0.1:1".to_owned();
-    let right = other.addresses()[STRONG].to_string();
-    for (peer, lacking) in [(closed, 2), (right, 1)] {
-        lab.proxy.reload(config(&format!("peers = ['{peer}']"), "")).unwrap();
-        let announced = "application_name ~ '^proxy \\S+ 0\\d '";
-        lab.until(0, &format!("count(*) = {lacking} FROM pg_stat_activity WHERE {announced}")).await;
+    // PostgreSQL cuts the last name, which begins with the first.
+    let names = ["neighbour-1", "neighbour-2", &format!("neighbour-1{}", "x".repeat(40))];
+    let keys = names.map(|name| format!("name = '{name}'"));
+    let [mut one, mut two, mut three] = keys.each_ref().map(|name| Proxy::start(config(name, "")).unwrap());
+    let distant = Proxy::start(config_in("far", "", "")).unwrap();
+    for proxy in [&one, &two, &three, &distant] {
+        lab.introduce(proxy).await;
+    }
+    let ports = [&lab.proxy, &one, &two, &three].map(|proxy| proxy.addresses()[STRONG]);
+    // In place of a neighbour: a closed port, the proxy itself, another neighbour again, and another region.
+    let wrong = [
+        "127.0.0.1:1".to_owned(),
+        ports[1].to_string(),
+        format!("localhost:{}", ports[0].port()),
+        distant.addresses()[STRONG].to_string(),
+    ];
+    for sessions in ["0", "00"] {
+        let proxies =
+            [(&mut lab.proxy, ""), (&mut one, &keys[0]), (&mut two, &keys[1]), (&mut three, &keys[2])];
+        for (index, (proxy, name)) in proxies.into_iter().enumerate() {
+            let mut peers = [1, 2, 3].map(|step| ports[(index + step) % 4].to_string());
+            if sessions == "00" {
+                peers[0].clone_from(&wrong[index]);
+            }
+            proxy.reload(config(&format!("{name}\npeers = {peers:?}"), "")).unwrap();
+        }
+        let announced = format!("application_name ~ '^proxy \\S+ {sessions} - r '");
+        lab.until(0, &format!("count(*) = 4 FROM pg_stat_activity WHERE {announced}")).await;
     }
 }
 
