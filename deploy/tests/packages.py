@@ -479,9 +479,10 @@ def replace_destroyed_host() -> None:
 
 
 def replace_running_primary() -> None:
+    """In the same region, which has two proxies meanwhile."""
     make_primary("eu-west")
     load = Load("us-west", "-R 5")
-    edit('s/"eu-west", address = "192.0.2.30", node = 3/"warsaw", address = "192.0.2.40", node = 5/')
+    edit('s/"eu-west", address = "192.0.2.30", node = 3/"eu-west", name = "warsaw", address = "192.0.2.40", node = 5/')
     play("-e give_up=3")
     load.finish()
     expect("the new host votes", group()["electorate"], [2, 4, 5])
@@ -497,7 +498,7 @@ def replace_running_primary() -> None:
 def replace_silent_host() -> None:
     """By the host that was removed before, with its old name and database. A running node gets a new ID too."""
     destroy("warsaw")
-    edit('s/"warsaw", address = "192.0.2.40", node = 5/"eu-west", address = "192.0.2.30", node = 6/')
+    edit('s/name = "warsaw", address = "192.0.2.40", node = 5/address = "192.0.2.30", node = 6/')
     expect("the playbook says that it cannot stop the host", "does not answer" in play("-e give_up=5"), True)
     expect("the other host is back", (group()["electorate"], "orders-eu-west" in group()["instance_names"]), ([2, 4, 6], True))
     create_machine("warsaw")

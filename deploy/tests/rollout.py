@@ -77,6 +77,14 @@ class Decisions(unittest.TestCase):
         with self.assertRaisesRegex(Stop, "problem:\norders-eu-west does not stream\nCorrect"):
             cluster.settle(HOSTS, DRIFT, 0)
 
+    def test_a_departing_proxy_may_be_a_missing_peer_until_the_end(self) -> None:
+        self.enterContext(patch.object(Cluster, "status", return_value=self.status))
+        cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
+        self.add(Problem("peer_missing", "orders"))
+        cluster.settle(HOSTS, DRIFT, 0)
+        with self.assertRaisesRegex(Stop, "peer_missing"):
+            cluster.settle(HOSTS, (), 0)
+
     def test_what_a_union_can_fix_only_after_its_upgrade_counts_only_at_the_end(self) -> None:
         self.enterContext(patch.object(Cluster, "status", return_value=self.status))
         cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
