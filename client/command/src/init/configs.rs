@@ -6,7 +6,7 @@ use super::cluster::{Cluster, Host, Layout, Program};
 use super::departures::Departures;
 use super::target::Target;
 use super::{access, edge, sizing};
-use toml_edit::{DocumentMut, Item, TableLike, TomlError};
+use toml_edit::{DocumentMut, Item, TableLike, TomlError, Value};
 
 pub const NODE_PORT: u16 = 7400;
 const VERIFIED: &str = r#"{ sslmode = "verify-full", sslrootcert = "/etc/regent/ca.pem" }"#;
@@ -60,11 +60,22 @@ fn merge(base: &mut dyn TableLike, overrides: &dyn TableLike) {
             (base.get_mut(key).and_then(Item::as_table_like_mut), item.as_table_like())
         {
             merge(table, more);
-        } else if let Ok(mut value) = item.clone().into_value() {
-            // A comment would end an inline table.
-            value.decor_mut().clear();
-            base.insert(key, Item::Value(value));
+        } else if let Ok(value) = item.clone().into_value() {
+            base.insert(key, Item::Value(respelled(&value)));
         }
+    }
+}
+
+/// The same value in TOML 1.0 and without comments. The playbook and older programs read no newer syntax.
+fn respelled(value: &Value) -> Value {
+    match value {
+        Value::String(text) => text.value().into(),
+        Value::Integer(number) => (*number.value()).into(),
+        Value::Float(number) => (*number.value()).into(),
+        Value::Boolean(flag) => (*flag.value()).into(),
+        Value::Datetime(time) => (*time.value()).into(),
+        Value::Array(values) => values.iter().map(respelled).collect(),
+        Value::InlineTable(table) => table.iter().map(|(key, value)| (key, respelled(value))).collect(),
     }
 }
 

@@ -109,6 +109,16 @@ async fn own_settings_are_merged_into_the_generated_ones() {
     assert_eq!(agent["hooks"]["on_fence"].as_str(), Some("say \"it\""));
 }
 
+/// The playbook reads the hosts' files with Python, which knows only TOML 1.0.
+#[tokio::test]
+async fn own_settings_in_toml_1_1_are_written_in_1_0() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = "[agent]\nhooks = { # pager\n  \"on_\\x66ence\" = \"say \\e\\x41\",\n}\n";
+    init(dir.path(), &format!("{FILE}{table}")).await.expect_message(Exit::Ok, "");
+    let agent = fs::read_to_string(dir.path().join("shop/hosts/east/etc/agent.toml")).unwrap();
+    assert!(agent.contains("\nhooks = { on_fence = \"say \\u001BA\" }\n"), "{agent}");
+}
+
 #[tokio::test]
 async fn a_union_of_three_nodes_needs_them_in_three_regions() {
     let dir = tempfile::tempdir().unwrap();
