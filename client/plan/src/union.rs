@@ -11,12 +11,12 @@ use std::time::Duration;
 // The next three are figures of `regent-chaos bench union`, as in "Sustained rate" of `docs/benchmarks.md`.
 
 /// The WAL of a shared table, as a multiple of that of a plain one: the ratio of `shop.wal_bytes_per_tx`.
-pub const WAL_FACTOR: f64 = 4.0;
+pub const WAL_FACTOR: f64 = 4.4;
 /// What a link carries at best, in bytes of a plain table's WAL a second: Regent's `update.rows_per_second` times
 /// pglogical's `update.wal_bytes_per_row`.
-pub const APPLIED: f64 = 3_800.0 * 310.0;
+pub const APPLIED: f64 = 21_200.0 * 307.0;
 /// Small transactions a second in each region: `peak.rate`.
-pub const PEAK_RATE: u32 = 290;
+pub const PEAK_RATE: u32 = 700;
 /// What decoding and applying add to the network latency.
 const HOP: Duration = Duration::from_millis(5);
 /// On average, a write waits this long for its batch to be sealed, and again for it to be applied.

@@ -82,7 +82,7 @@ fn the_topology_of_a_union_decides_its_lag_and_what_the_loss_of_the_hub_does() {
         assert_eq!(plan.settings.concat().contains("--hub us-east-1"), !keys.contains("mesh"));
         assert_eq!(cost(&plan, &format!("{links} rented links")), f64::from(links * 100));
         // A hub sends each spoke its own writes and those of the other spoke.
-        assert_eq!(plan.network[0].usual.unwrap().round(), if needs_hub { 8e6 } else { 4e6 });
+        assert_eq!(plan.network[0].usual.unwrap().round(), if needs_hub { 8.8e6 } else { 4.4e6 });
     }
 }
 
@@ -99,7 +99,7 @@ fn spokes_diverge_without_a_hub_that_also_carries_their_network() {
 
 #[test]
 fn a_union_that_writes_faster_than_it_applies_has_no_known_rpo() {
-    let plans = ["20 Mbps", "100 Mbps"]
+    let plans = ["100 Mbps", "200 Mbps"]
         .map(|rate| planned(&shop(&CORE, &format!("mode = 'union'\nwrites = '{rate}'\n[aims]\nrpo = '1s'"))));
     assert_eq!(plans.map(|plan| verdict(&plan, "rpo")), [Verdict::Close, Verdict::Unknown]);
 }
