@@ -340,6 +340,16 @@ def upgrade_by_hand(name: str) -> None:
     loads[name] = Load(name)
 
 
+def plan_other_version() -> None:
+    """The file and the data differ before or after `regent upgrade`. A plan reads only the names of packages."""
+    admin("cp -r /srv/upgrade/packages both; touch both/postgresql-16-regent_1_all.deb")
+    edit("s/^postgres = 15/postgres = 16/")
+    plan = play("--check -e packages=/root/both")
+    expect("the gate that runs is upgraded too", plan.count("install postgresql-15-regent"), 3)
+    expect("and loaded", plan.count("restart postgres"), 3)
+    edit("s/^postgres = 16/postgres = 15/")
+
+
 def upgrade() -> None:
     last = primary_host().name
     for name in sorted(HOSTS.keys() - {last}):
@@ -435,6 +445,9 @@ def install_with_extensions() -> None:
     edit('1i agent.postgres.data_dir = "/srv/missing/orders"')
     expect("a data_dir without its parent is refused", "the parent of data_dir" in play(fails=True), True)
     edit("1d")
+    machines["us-east"].shell("install -D /dev/null /usr/lib/postgresql/18/bin/postgres")
+    expect("a newer server does not get the database", "not version 15" in play(fails=True), True)
+    machines["us-east"].shell("rm -r /usr/lib/postgresql/18")
     play()
     expect("postgres has one UID, and the backups", set(on_hosts("echo $(id -u postgres; stat -c %u /mnt/backups)")), {"543 543"})
     expect("the database has the locale", query("us-west", "SELECT 'z' < 'ä' AND 'a' < 'B'"), "t")
@@ -568,6 +581,7 @@ FIRST_DAY = [
     set_up_again,
     change_settings,
     stop_at_problem,
+    plan_other_version,
     upgrade,
     add_host,
     switch_from_manual_installation,

@@ -88,6 +88,22 @@ check_data_dir() {
         fail "$parent, the parent of data_dir, does not exist: mount or create it"
 }
 
+# The data decides which version runs, and `regent upgrade` changes that without the cluster file. Without data, the agent
+# takes the newest.
+check_version() {
+    if served=$(cat "$(data_dir_in agent.toml)/PG_VERSION" 2>/dev/null); then
+        [ "$served" = "$major" ] || echo "note: the database has PostgreSQL $served, but the cluster file has $major"
+        return
+    fi
+    served=$major
+    [ -z "$(values bin_dir agent.toml)" ] || return 0
+    for server in /usr/lib/postgresql/[1-9][0-9]/bin/postgres; do
+        [ ! -e "$server" ] || [ "$(echo "$server" | tr -cd 0-9)" -le "$major" ] ||
+            fail "a new database would get $server, not version $major: remove that version, or put" \
+                "bin_dir = \"/usr/lib/postgresql/$major/bin\" into the cluster file, under [agent.postgres]"
+    done
+}
+
 # Only for a directory that is new to this host. Later the status reports it, and storage that hangs holds up no change.
 has_new_backups() { [ -n "$backups" ] && differs_in directory; }
 backup_owner() { find "$backups/" -maxdepth 1 ! -uid 0 -printf '%U %G\n' -quit 2>/dev/null; }
@@ -145,10 +161,18 @@ install_packages() {
         names="$names regent-$program"
         [ "$program" != agent ] || names="$names postgresql-$major-regent"
     done
+    if [ "$served" != "$major" ] && [ -n "$packages" ]; then
+        if [ "$(find "$packages" -maxdepth 1 -name "postgresql-$served-regent_*.deb")" ]; then
+            names="$names postgresql-$served-regent"
+        else
+            echo "note: postgresql-$served-regent is not among the packages, so the running gate is not upgraded"
+        fi
+    fi
     set --
     for name in ${packages:+$names}; do
         for file in "$packages/$name"_*.deb; do
-            [ -f "$file" ] || fail "${file##*/} is not among the packages: deploy/build-packages builds it"
+            [ -f "$file" ] ||
+                fail "${file##*/} is not among the packages: check \`postgres\` in the cluster file, or build it with deploy/build-packages"
             case ${file##*/} in "${name}_$(version_of "$name")_"*) continue ;; esac
             echo "install ${file##*/}"
             new_packages="$new_packages $name"
@@ -264,7 +288,7 @@ inspect_postgres() {
     # A running server does not find a new locale.
     if $has_new_locale || [ "$(find "$pending/locale" -newer "$data/postmaster.opts" 2>/dev/null)" ] ||
         grep -qsE '/(postgres|regent_gate\.so) \(deleted\)$' "$maps" ||
-        { is_new_package "postgresql-$major-regent" && grep -qsF "/postgresql/$major/" "$maps"; }; then
+        { is_new_package "postgresql-$served-regent" && grep -qsF "/postgresql/$served/" "$maps"; }; then
         due postgres
     fi
 }
@@ -294,7 +318,7 @@ restart() {
     fail "no new proxy has taken over: see \`journalctl -u $unit\`"
 }
 
-mode='' packages='' new_packages='' has_new_locale=false
+mode='' packages='' new_packages='' has_new_locale=false served=$major
 case ${1:-} in --*) mode=$1 && shift ;; esac
 [ "$(id -u)" = 0 ] || fail "run this as root (for the playbook: --user root, or --become)"
 case $mode,$# in
@@ -313,6 +337,7 @@ check_files
 if has_postgres; then
     choose agent
     check_data_dir
+    check_version
     if has_new_backups; then create_postgres; fi
 fi
 install_packages
