@@ -311,7 +311,6 @@ start_pooled(QueryDesc *query, int flags)
 static void
 run_with_set_config(RUN_PARAMETERS)
 {
-	Environment before = present_environment();
 	bool		was_setting = may_be_setting;
 
 	may_be_setting = true;
@@ -324,7 +323,6 @@ run_with_set_config(RUN_PARAMETERS)
 		may_be_setting = was_setting;
 	}
 	PG_END_TRY();
-	isolate_if_changed(before);
 }
 
 static void
@@ -334,7 +332,12 @@ run_pooled(RUN_PARAMETERS)
 	if (may_be_setting)
 		isolate_caches();
 	if ((query->estate->es_top_eflags & CALLS_SET_CONFIG) && !is_isolated())
+	{
+		Environment before = present_environment();
+
 		run_with_set_config(RUN_ARGUMENTS);
+		isolate_if_changed(before);
+	}
 	else
 		next_run(RUN_ARGUMENTS);
 }
