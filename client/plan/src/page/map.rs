@@ -256,8 +256,11 @@ fn projected<'a>(canvas: &'a Canvas, points: &[Point]) -> Drawing<'a> {
     for point in points {
         let x = left + (point.longitude - west).rem_euclid(360.0) * scale;
         let mut y = top + (north - point.latitude) * STRETCH * scale;
-        // Regions in one city must not hide each other.
-        while spots.iter().any(|(other_x, other_y)| (x - other_x).hypot(y - other_y) < canvas.radius) {
+        // Regions in one city must not hide each other. `hypot` would need glibc 2.35.
+        while spots
+            .iter()
+            .any(|(other_x, other_y)| (x - other_x).powi(2) + (y - other_y).powi(2) < canvas.radius.powi(2))
+        {
             y += 2.0;
         }
         spots.push((x, y));
