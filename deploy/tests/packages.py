@@ -244,7 +244,7 @@ def renew() -> None:
 def change_settings() -> None:
     before = on_hosts(f"{PROCESSES}; {FILES}")
     earlier = promotions(admin)
-    edit("1i max_connections = 300")
+    edit("s/^max_connections = .*/max_connections = 300/")
     edit('1i agent.log_format = "json"')
     edit(r's/^roles = \[/&{ name = "other" }, /')
     text = "it's {{ 6 * 7 }} $(id) "

@@ -68,6 +68,14 @@ def removal(host: Machine) -> None:
     expect("a reinstalled service is enabled", host.shell("systemctl is-enabled regentd"), "enabled")
     host.shell("dpkg --purge regent-node")
     expect("a purge leaves no link", host.shell("find /etc/systemd -name 'regentd.*'"), "")
+    host.shell("""
+        printf '[Service]\\nExecStart=\\nExecStart=/bin/sleep 600\\n' |
+            install -Dm644 /dev/stdin /run/systemd/system/regent-agent@second.service.d/idle.conf
+        systemctl daemon-reload
+        systemctl start regent-agent@second
+        dpkg --remove regent-agent
+    """)
+    expect("the agent of a second group is stopped too", host.shell("pgrep -u postgres sleep || true"), "")
 
 
 def test() -> None:
