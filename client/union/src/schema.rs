@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio_postgres::Transaction;
 
 /// What leads to each revision. A released one never changes, and any change of released SQL needs a new one, which may
-/// be empty. `regent.upgrade_table` has the steps for each table.
+/// be empty. `regent.upgrade_table` has the steps for each table, and `upgrade.sql` lists the tables that they lock.
 const MIGRATIONS: &[&str] = &[
     include_str!("../sql/migrations/1.sql"),
     include_str!("../sql/migrations/2.sql"),
@@ -184,7 +184,7 @@ impl Database {
         let revision = self.revision().await?;
         let transaction = self.client.transaction().await?;
         transaction.batch_execute(LOCK).await?;
-        transaction.batch_execute("select regent.lock_briefly('regent.journal')").await?;
+        transaction.batch_execute(include_str!("../sql/upgrade.sql")).await?;
         migrate(&transaction, revision, region).await?;
         transaction.execute("update regent.membership set revision = $1", &[&REVISION]).await?;
         Ok(transaction.commit().await?)
@@ -251,5 +251,7 @@ async fn migrate(transaction: &Transaction<'_>, revision: i32, region: RegionNum
     for (name, value) in values {
         statements = statements.replace(&["{{", name, "}}"].concat(), &value);
     }
+    // An error would put all these lines into the server's log.
+    transaction.batch_execute("set local log_min_error_statement = panic").await?;
     Ok(transaction.batch_execute(&statements).await?)
 }

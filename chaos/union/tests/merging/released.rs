@@ -2,14 +2,15 @@
 //! a union that the release's programs have made, and the hashes of its SQL. No test regenerates them.
 
 use crate::cases::{play_lines, read};
-use crate::regions::{ALL, Kind, Regions};
+use crate::locks::until;
+use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
 use crate::upgrade::OBJECTS;
 use regent_test_support::root;
 use regent_union::REVISION;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const ADVICE: &str = "existing unions would not get this change. Leave released migrations as they are, and add a new \
@@ -88,6 +89,12 @@ async fn new_union(server: &Server) -> Regions<'_> {
     regions
 }
 
+fn dump(path: &Path) -> String {
+    let output = Command::new("gzip").arg("-dc").arg(path).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    format!("set session_replication_role = replica; {}", String::from_utf8(output.stdout).unwrap())
+}
+
 async fn schema_of_home(regions: &Regions<'_>) -> String {
     let mut schema = String::new();
     for query in [OBJECTS, CONSTRAINTS_AND_RIGHTS] {
@@ -104,10 +111,7 @@ async fn the_union_of_each_release_becomes_like_a_new_one_and_keeps_working() {
     for path in samples("union.sql.gz") {
         let mut regions = new_union(&server).await;
         let installed = schema_of_home(&regions).await;
-        let output = Command::new("gzip").arg("-dc").arg(&path).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let dump = String::from_utf8(output.stdout).unwrap();
-        regions.restore(&format!("set session_replication_role = replica; {dump}")).await;
+        regions.restore(&dump(&path)).await;
         while regions.upgrade().await.unwrap() {}
 
         let upgraded = schema_of_home(&regions).await;
@@ -123,5 +127,54 @@ async fn the_union_of_each_release_becomes_like_a_new_one_and_keeps_working() {
             panic!("{}: {failure}", path.display());
         }
         regions.remove().await;
+    }
+}
+
+#[tokio::test]
+async fn an_upgrade_takes_its_locks_first_and_passes_a_busy_sender() {
+    /// The relations of the stored schema that the transaction keeps others from writing. An index counts as its table.
+    const NOTE_LOCKS: &str = "set session_replication_role = replica;
+        create table public.stored as select oid from pg_class where relnamespace = 'regent'::regnamespace and relkind in ('r', 'v');
+        create view public.held as select distinct oid::regclass::text as name
+            from pg_locks left join pg_index on indexrelid = relation join public.stored on oid = coalesce(indrelid, relation)
+            where pid = pg_backend_pid() and mode ~ '^(Share|ShareRowExclusive|Exclusive|AccessExclusive)Lock$';
+        create table public.held_at_end (name text);
+        create function public.note() returns trigger language plpgsql as
+            'begin insert into public.held_at_end table public.held; return null; end';
+        create trigger note after update on regent.membership execute function public.note();
+        alter table regent.membership enable always trigger note";
+    const SENDER: &str = "do $$ begin
+        lock table regent.sent in row exclusive mode;
+        while not exists (select from pg_locks where not granted and pg_backend_pid() = any (pg_blocking_pids(pid))) loop
+            perform pg_sleep(0.001);
+        end loop;
+        lock table regent.journal in row exclusive mode;
+    end $$";
+    const IS_SENDING: &str = "select count(*) from pg_locks where relation = 'regent.sent'::regclass";
+    let lock = include_str!("../../../../client/union/sql/lock.sql").to_owned()
+        + include_str!("../../../../client/union/sql/upgrade.sql");
+    let Some(server) = Server::start().await else { return };
+    server.connect("postgres").await.batch_execute("create role app; create role regent_link").await.unwrap();
+    let mut regions = Regions::of_kind(&server, Kind::Format1, None).await;
+    let dumps = samples("union.sql.gz").into_iter().map(|path| dump(&path));
+    for dump in dumps.chain([include_str!("stored/a3fe834.sql").to_owned()]) {
+        regions.restore(&dump).await;
+        let revision = regions.region(1).agent.revision().await.unwrap();
+        if revision == REVISION {
+            continue;
+        }
+        let client = server.connect(&regions.region(1).name).await;
+        client.batch_execute(NOTE_LOCKS).await.unwrap();
+        client.batch_execute(&format!("begin; {lock}")).await.unwrap();
+        let at_first = answer(&client, "select name from public.held order by 1").await;
+        client.batch_execute("rollback").await.unwrap();
+
+        let (sent, upgraded) = tokio::join!(client.batch_execute(SENDER), async {
+            until("the sender is at work", async || regions.sql(1, IS_SENDING).await == "1").await;
+            regions.upgrade().await
+        });
+        assert!(sent.is_ok() && upgraded.is_ok(), "revision {revision}: {sent:?} {upgraded:?}");
+        let at_end = answer(&client, "select distinct name from public.held_at_end order by 1").await;
+        assert_eq!(at_first, at_end, "revision {revision}: correct the list in upgrade.sql");
     }
 }
