@@ -193,7 +193,7 @@ pub(crate) fn wake_replay(data_dir: &Path) {
     }
 }
 
-/// Has the archiver look for files that wait.
+/// Has the archiver look for files that wait. That of PostgreSQL 13 sleeps on after any other signal.
 pub(crate) fn wake_archiver(data_dir: &Path) {
     let archives = |pid: i32| {
         let title = title_of(pid);
@@ -201,7 +201,7 @@ pub(crate) fn wake_archiver(data_dir: &Path) {
             || title.starts_with("postgres: archiver")
     };
     for (_, fd) in processes_in(data_dir).iter().filter(|(pid, _)| archives(*pid)) {
-        send(fd, Signal::SIGHUP);
+        send(fd, Signal::SIGUSR1);
     }
 }
 
