@@ -192,6 +192,16 @@ pub fn major_version() -> u32 {
     fs::read_to_string(template().join("PG_VERSION")).unwrap().trim().parse().unwrap()
 }
 
+/// Whether the test is about something that came with a later major version. Unlike a skip, CI allows that.
+pub fn is_older_than(major: u32) -> bool {
+    let is_older = major_version() < major;
+    if is_older {
+        let test = std::thread::current().name().unwrap_or("a test").to_owned();
+        let _ = writeln!(std::io::stderr(), "skipped: {test}: it needs PostgreSQL {major}");
+    }
+    is_older
+}
+
 pub async fn shown(server: &Server, name: &str) -> String {
     server.connect().await.query_one("SELECT current_setting($1)", &[&name]).await.unwrap().get(0)
 }

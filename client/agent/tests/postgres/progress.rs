@@ -32,16 +32,17 @@ async fn agreed(server: &Server) -> Observation {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gate_tells_positions_and_hides_no_other_change() {
-    let bench = Bench::new();
+    let (leases, bench) = (in_memory(), Bench::new());
+    give_to_postgres(leases.path());
     fs::copy(library(Build::Real), bench.path("gate.so")).unwrap();
     let gated = |name: &str| {
         let library = bench.path("gate.so").display().to_string();
-        let gate = Gate { library, lease_file: bench.path(&format!("{name}.lease")) };
+        let gate = Gate { library, lease_file: leases.path().join(format!("{name}.lease")) };
         Settings { gate: Some(gate), ..bench.settings(name) }
     };
-    let lease = LeaseFile::open(&bench.path("a.lease"), 1).unwrap();
+    let lease = LeaseFile::open(&leases.path().join("a.lease"), 1).unwrap();
     lease.open_until(1, u64::MAX);
-    let later_lease = LeaseFile::open(&bench.path("b.lease"), 1).unwrap();
+    let later_lease = LeaseFile::open(&leases.path().join("b.lease"), 1).unwrap();
     let a = new_primary(gated("a")).await;
     let b = new_standby(gated("b"), &a).await;
     until("it has replayed all", || async { agreed(&b).await.asks }).await;

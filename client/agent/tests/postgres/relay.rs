@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use regent_agent::postgres::*;
 use regent_agent::relay::Relay;
 use regent_core::ids::{InstanceName, Life};
+use regent_test_support::server::is_older_than;
 
 use super::fixture::*;
 
@@ -19,8 +20,11 @@ struct Group {
 }
 
 impl Group {
-    /// The relay of `c` has a connection to `b`.
-    async fn new() -> Group {
+    /// The relay of `c` has a connection to `b`. There is no relay before PostgreSQL 15.
+    async fn new() -> Option<Group> {
+        if is_older_than(15) {
+            return None;
+        }
         let (bench, a, b) = primary_and_standby().await;
         let c = bench.standby("c", &a).await;
         sql(&a, "insert into t values (1)").await;
@@ -31,7 +35,7 @@ impl Group {
             .with_program(env!("CARGO_BIN_EXE_regent-agent"));
         let group = Group { a, b, c, relay, bench };
         group.connect(&[&group.b]).await;
-        group
+        Some(group)
     }
 
     async fn connect(&self, to: &[&Server]) {
@@ -70,7 +74,7 @@ async fn streams_by(server: &Server, socket: &Upstream) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_confirms_through_the_relay() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let (b, c) = (&group.b, &group.c);
     let socket = group.lose_primary().await;
     streams_by(c, &socket).await;
@@ -100,7 +104,7 @@ async fn a_standby_confirms_through_the_relay() {
 /// A new primary does not count what comes over connections that the relay made before the standby got its life.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_streams_under_its_present_name() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let (b, c) = (&group.b, &group.c);
     c.set_life(Life(7));
     c.set_names(StreamNames::new([(name(c), Life(7))].into()));
@@ -112,7 +116,7 @@ async fn a_standby_streams_under_its_present_name() {
 /// In `quorum`, an heir may lack a commit that another standby has. Both are on the old timeline.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_heir_fetches_from_another_standby_through_the_relay() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let (a, b, c) = (&group.a, &group.b, &group.c);
     c.detach().await.unwrap();
     sql(a, "insert into t values (2)").await;
@@ -130,7 +134,7 @@ async fn an_heir_fetches_from_another_standby_through_the_relay() {
 /// socket if that had the same name.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_stream_ends_the_older_one_and_has_a_socket_of_its_own() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let (a, b, c) = (&group.a, &group.b, &group.c);
     group.connect(&[a, b]).await;
     c.detach().await.unwrap();
@@ -153,7 +157,7 @@ async fn each_stream_ends_the_older_one_and_has_a_socket_of_its_own() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_outlives_the_agent_and_then_the_relay_is_not_needed() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let socket = group.lose_primary().await;
     streams_by(&group.c, &socket).await;
     let Group { b, c, relay, bench: _bench, .. } = group;
@@ -175,7 +179,7 @@ async fn a_stream_outlives_the_agent_and_then_the_relay_is_not_needed() {
 /// systemd may remove the directory together with the lease file.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_that_was_removed_is_made_again() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let directory = group.bench.path("relay");
     std::fs::remove_dir_all(&directory).unwrap();
     let socket = group.lose_primary().await;
@@ -187,7 +191,7 @@ async fn a_directory_that_was_removed_is_made_again() {
 /// The new primary lacks WAL that the standby has replayed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_has_diverged_gets_no_stream() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let (a, b, c) = (&group.a, &group.b, &group.c);
     b.detach().await.unwrap();
     sql(a, "insert into t values (2)").await;
@@ -204,7 +208,7 @@ async fn a_standby_that_has_diverged_gets_no_stream() {
 /// The standby has received WAL that the new primary lacks, and replays it only after the stream is prepared.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_replays_too_far_later_confirms_nothing() {
-    let group = Group::new().await;
+    let Some(group) = Group::new().await else { return };
     let (a, b, c) = (&group.a, &group.b, &group.c);
     b.detach().await.unwrap();
     sql(c, "select pg_wal_replay_pause()").await;

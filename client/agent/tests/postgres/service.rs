@@ -183,6 +183,9 @@ async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
     sql(&a, "update pg_database set datctype = 'xx_XX.UTF-8' where datname = 'books'").await;
     assert_eq!(service_of(&a).await.missing_locales, ["xx_XX.UTF-8".to_owned()].into());
     sql(&a, "drop database books").await;
+    if regent_test_support::server::is_older_than(15) {
+        return;
+    }
     let create =
         "create database shop template template0 locale_provider icu icu_locale 'de' encoding 'UTF8'";
     if connect(&a).await.batch_execute(create).await.is_err() {

@@ -34,8 +34,8 @@ async fn a_failed_commit_prepared_leaves_the_level_of_its_transaction() {
 
 #[tokio::test]
 async fn the_hooks_of_a_union_begin_to_work_with_its_schema() {
-    if major_version() < 15 {
-        return skip("a union needs PostgreSQL 15");
+    if is_older_than(15) {
+        return;
     }
     let (server, watcher) = Server::with_client("").await;
     server.lease().open_until(1, until(LONG));
@@ -66,8 +66,8 @@ async fn the_hooks_of_a_union_begin_to_work_with_its_schema() {
 
 #[tokio::test]
 async fn a_schema_change_that_a_new_union_has_overtaken_is_refused() {
-    if major_version() < 15 {
-        return skip("a union needs PostgreSQL 15");
+    if is_older_than(15) {
+        return;
     }
     let (server, client) = Server::with_client("").await;
     server.lease().open_until(1, until(LONG));
