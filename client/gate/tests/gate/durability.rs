@@ -101,6 +101,8 @@ async fn a_commit_that_was_cross_region_at_any_write_waits_and_others_pass() {
         INSERT.to_owned(),
         format!("BEGIN; {STRICT}; RESET regent.durability; {INSERT}; COMMIT"),
         format!("BEGIN; SET LOCAL regent.durability = cross_region; {INSERT}; ROLLBACK; {INSERT}"),
+        // With data checksums, the first read writes WAL for its hint bits, and such a commit waits.
+        "TABLE t; INSERT INTO unlogged VALUES (1)".to_owned(),
         format!("{STRICT}; TABLE t; INSERT INTO unlogged VALUES (1)"),
     ] {
         sql(&other, &statements).await.unwrap();
