@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio_postgres::Transaction;
 
 /// What leads to each revision. A released one never changes, and any change of released SQL needs a new one, which may
-/// be empty. `regent.upgrade_table` has the steps for each table, and `upgrade.sql` lists the tables that they lock.
+/// be empty. `regent.upgrade_table` has the steps for each table. List each table that a migration alters in `upgrade.sql`.
 const MIGRATIONS: &[&str] = &[
     include_str!("../sql/migrations/1.sql"),
     include_str!("../sql/migrations/2.sql"),

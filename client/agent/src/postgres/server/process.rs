@@ -193,7 +193,7 @@ pub(crate) fn wake_replay(data_dir: &Path) {
     }
 }
 
-/// Has the archiver look for files that wait. That of PostgreSQL 13 sleeps on after any other signal.
+/// Has the archiver look for files that wait. On PostgreSQL 13, SIGHUP would only reload its configuration.
 pub(crate) fn wake_archiver(data_dir: &Path) {
     let archives = |pid: i32| {
         let title = title_of(pid);
