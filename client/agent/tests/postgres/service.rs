@@ -10,6 +10,7 @@ use regent_agent::postgres::*;
 use regent_core::postgres::service::parameter::Concern;
 use regent_core::postgres::service::{Comparison, Difference, Lack, Service, Tls};
 use regent_core::postgres::subscriber::SlowSubscribers;
+use tokio_postgres::error::SqlState;
 
 use super::certificates::{authority, issue};
 use super::fixture::*;
@@ -188,11 +189,14 @@ async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
     }
     let create =
         "create database shop template template0 locale_provider icu icu_locale 'de' encoding 'UTF8'";
-    if connect(&a).await.batch_execute(create).await.is_err() {
-        return regent_test_support::skip("this PostgreSQL has no databases that ICU sorts");
-    }
+    let created = connect(&a).await.batch_execute(create).await;
     let service = service_of(&a).await;
-    assert!(service.missorted.is_empty() && service.parameters.contains_key("version of ICU"), "{service:?}");
+    assert!(service.missorted.is_empty(), "{service:?}");
+    assert_eq!(service.parameters.contains_key("version of ICU"), created.is_ok(), "{service:?}");
+    // conda-forge builds PostgreSQL 16 without ICU.
+    if let Err(error) = created {
+        return assert_eq!(error.code(), Some(&SqlState::FEATURE_NOT_SUPPORTED), "{error:?}");
+    }
     sql(&a, "update pg_database set datcollversion = '1.0' where datname = 'shop'").await;
     assert_eq!(Vec::from_iter(service_of(&a).await.missorted.into_keys()), ["shop"]);
 }
