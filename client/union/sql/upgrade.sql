@@ -3,7 +3,6 @@
 do $$
 declare
     revision int := (select coalesce(to_jsonb(m) ->> 'revision', '1') from regent.membership m);
-    deadline timestamptz := clock_timestamp() + interval '1 s';
     relation regclass;
     -- The views that each upgrade replaces, and the tables with the last migration that alters them or their indexes.
     relations regclass[] := array(
@@ -14,7 +13,7 @@ declare
         ) as needed (name, migration), to_regclass('regent.' || name) as oid
         where oid is not null and (migration is null or migration > revision));
 begin
-    loop
+    for attempts_left in reverse 20..0 loop
         begin
             relation := null;
             if revision = 5 then
@@ -31,8 +30,9 @@ begin
                 end if;
             end loop;
             return;
-        exception when lock_not_available or deadlock_detected then
-            if clock_timestamp() > deadline then raise; end if;
+        -- After a timeout, others have queued long enough: the agent comes back later.
+        exception when deadlock_detected then
+            if attempts_left = 0 then raise; end if;
             relations := array_remove(relation || array_remove(relations, relation), null);
         end;
     end loop;

@@ -34,6 +34,7 @@ pub const REVISION: i32 = MIGRATIONS.len() as i32;
 const STATE_FORMAT: i16 = 1;
 
 const LOCK: &str = include_str!("../sql/lock.sql");
+const AWAIT: &str = include_str!("../sql/batches/await.sql");
 
 /// In the order in which they need each other.
 const FUNCTIONS: &[&str] = &[
@@ -68,6 +69,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/tables/merging.sql"),
     include_str!("../sql/tables/values.sql"),
     include_str!("../sql/batches/progress.sql"),
+    AWAIT,
     include_str!("../sql/batches/packing.sql"),
     include_str!("../sql/batches/routes.sql"),
     include_str!("../sql/batches/seal.sql"),
@@ -182,6 +184,10 @@ impl Database {
 
     async fn upgrade_common(&mut self, region: RegionNumber) -> Result<(), Error> {
         let revision = self.revision().await?;
+        if revision == 5 {
+            // Its callers hold a table that migration 6 alters, and wait for the applier, which that stops.
+            self.client.batch_execute(AWAIT).await?;
+        }
         let transaction = self.client.transaction().await?;
         transaction.batch_execute(LOCK).await?;
         transaction.batch_execute(include_str!("../sql/upgrade.sql")).await?;

@@ -143,7 +143,7 @@ async fn an_upgrade_takes_its_locks_first_and_passes_a_busy_sender() {
             'begin insert into public.held_at_end table public.held; return null; end';
         create trigger note after update on regent.membership execute function public.note();
         alter table regent.membership enable always trigger note";
-    const SENDER: &str = "do $$ begin
+    const SENDER: &str = "set statement_timeout = '1min'; do $$ begin
         lock table regent.sent in row exclusive mode;
         while not exists (select from pg_locks where not granted and pg_backend_pid() = any (pg_blocking_pids(pid))) loop
             perform pg_sleep(0.001);
@@ -177,4 +177,56 @@ async fn an_upgrade_takes_its_locks_first_and_passes_a_busy_sender() {
         let at_end = answer(&client, "select distinct name from public.held_at_end order by 1").await;
         assert_eq!(at_first, at_end, "revision {revision}: correct the list in upgrade.sql");
     }
+}
+
+async fn union_of<'a>(server: &'a Server, release: &str) -> Regions<'a> {
+    server.connect("postgres").await.batch_execute("create role app; create role regent_link").await.unwrap();
+    let mut regions = Regions::of_kind(server, Kind::Format1, None).await;
+    regions.restore(&dump(&root().join("chaos/releases").join(release).join("union.sql.gz"))).await;
+    regions
+}
+
+#[tokio::test]
+async fn an_upgrade_that_meets_a_deadlock_takes_its_locks_in_another_order() {
+    const WAITERS: &str = "select count(*) from pg_locks
+        where not granted and database = (select oid from pg_database where datname = current_database())";
+    let Some(server) = Server::start().await else { return };
+    let mut regions = union_of(&server, "1.1.0").await;
+    let name = &regions.region(1).name;
+    let (sender, writer) = (server.connect(name).await, server.connect(name).await);
+    sender.batch_execute("begin; lock table regent.sent in row exclusive mode").await.unwrap();
+    let write = "set deadlock_timeout = '1min'; begin; lock table regent.journal in row exclusive mode";
+    writer.batch_execute(write).await.unwrap();
+    regions.region(1).agent.client().batch_execute("set lock_timeout = '1min'").await.unwrap();
+
+    // The sender holds the upgrade up between the view and the journal, until the writer has asked for the view.
+    let (upgraded, read, ()) = tokio::join!(
+        regions.upgrade(),
+        async {
+            until("the upgrade waits", async || answer(&writer, WAITERS).await == "1").await;
+            writer.batch_execute("select from regent.conflicts; commit").await
+        },
+        async {
+            until("both wait", async || answer(&sender, WAITERS).await == "2").await;
+            sender.batch_execute("commit").await.unwrap();
+        }
+    );
+    assert!(upgraded.is_ok() && read.is_ok(), "{upgraded:?} {read:?}");
+    assert_eq!(regions.region(1).agent.revision().await.unwrap(), REVISION);
+}
+
+#[tokio::test]
+async fn callers_that_wait_for_a_token_do_not_keep_an_upgrade_out() {
+    // The open transaction holds what a sleeping call holds.
+    const WAIT: &str =
+        "begin; select regent.await('u' || union_id || '_2.1-999999', '0') from regent.membership";
+    let Some(server) = Server::start().await else { return };
+    let mut regions = union_of(&server, "1.0.0").await;
+    let caller = server.connect(&regions.region(1).name).await;
+    caller.batch_execute(WAIT).await.unwrap();
+    assert!(regions.upgrade().await.is_err(), "a call of the old function is in the way");
+
+    caller.batch_execute(&format!("commit; {WAIT}")).await.unwrap();
+    regions.upgrade().await.unwrap();
+    assert_eq!(regions.region(1).agent.revision().await.unwrap(), REVISION);
 }

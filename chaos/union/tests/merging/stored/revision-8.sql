@@ -1,4 +1,4 @@
--- The common functions: 9b0dd35d02fbb44bb9c02e3da0da6c91
+-- The common functions: bd239edc4b99c75d736f92bdb3fd9885
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
