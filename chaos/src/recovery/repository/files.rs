@@ -12,6 +12,7 @@ use super::fault::{Form, Harm, Part};
 use crate::cluster::CLUSTER;
 use crate::cluster::topology::GROUP;
 
+const SECTIONS: [&str; 2] = ["backup", "archive"];
 const MANIFEST: &str = "backup.manifest";
 const DAMAGED_BYTES: usize = 16;
 
@@ -110,8 +111,13 @@ fn is_history(name: &str) -> bool {
     name.ends_with(".history")
 }
 
+pub fn has_stanza(contents: &Path) -> bool {
+    SECTIONS.into_iter().all(|section| stanza(contents, section).join(format!("{section}.info")).exists())
+}
+
 pub fn remove_stanza(contents: &Path) -> io::Result<()> {
-    ["backup", "archive"].into_iter().try_for_each(|section| fs::remove_dir_all(stanza(contents, section)))
+    let directories = SECTIONS.into_iter().map(|section| stanza(contents, section));
+    directories.filter(|directory| directory.exists()).try_for_each(fs::remove_dir_all)
 }
 
 fn stanza(contents: &Path, section: &str) -> PathBuf {

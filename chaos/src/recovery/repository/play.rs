@@ -1,6 +1,7 @@
 //! Begins and ends each fault. A file that is harmed stays so: the product has to get over that.
 
 use std::fs::{self, File};
+use std::io;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -27,6 +28,9 @@ pub const NEW_BALLAST: &str = "DROP TABLE IF EXISTS ballast; \
 const PAGE_OFFSET: u64 = 4_000;
 const REPORTING: Wait = Wait::up_to(Duration::from_secs(60)).every_ms(500);
 const CHECKING: Wait = Wait::up_to(Duration::from_secs(30));
+const POINTS_TO_MANUAL: &str = "the status points to the manual";
+/// The commands of pgBackRest that change a repository.
+const WRITERS: &[&str] = &["backup", "expire", "archive-push", "archive-push:async", "stanza-create"];
 
 impl Run {
     pub async fn play(&mut self, episode: Episode) -> anyhow::Result<()> {
@@ -41,7 +45,7 @@ impl Run {
         match episode.fault {
             Fault::Full => self.fill().await?,
             Fault::Hung => Box::pin(self.hang(episode)).await?,
-            Fault::Emptied => self.empty()?,
+            Fault::Emptied => self.empty(episode.form()).await?,
             Fault::Swapped => self.swap(episode.form()).await?,
             Fault::Drill => {
                 // The end of a drill changes nothing in the repository.
@@ -79,10 +83,52 @@ impl Run {
         self.storage.disk.free()
     }
 
-    fn empty(&self) -> anyhow::Result<()> {
+    /// A backup that is under way goes on writing, and pgBackRest creates no stanza among its files.
+    async fn empty(&self, form: Form) -> anyhow::Result<()> {
+        let contents = self.storage.contents();
+        let is_time = || match form {
+            Form::Even => Ok(!is_running(&self.stage.cluster, WRITERS)?),
+            Form::Odd => is_running(&self.stage.cluster, &["backup:local"]),
+        };
+        self.once("the moment to empty the storage", is_time, || self.storage.exchange()).await?;
         say("the storage is emptied");
-        self.storage.exchange()?;
-        Ok(fs::remove_dir_all(self.storage.spare())?)
+        fs::remove_dir_all(self.storage.spare())?;
+        if form == Form::Odd {
+            // The backup may have written its last file already.
+            let is_created = || files::has_stanza(&contents);
+            REPORTING
+                .until_true(POINTS_TO_MANUAL, async || Ok(is_created() || self.points_to_manual()?))
+                .await?;
+            if !is_created() {
+                self.follow_manual().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes `change` at a moment when `is_time` holds, while no agent can use the storage.
+    async fn once(
+        &self,
+        what: &str,
+        is_time: impl Fn() -> io::Result<bool>,
+        change: impl Fn() -> io::Result<()>,
+    ) -> anyhow::Result<()> {
+        let attempt = || Ok(is_time()? && change().map(|()| true)?);
+        WAIT.every_ms(20)
+            .until_true(what, async || Ok(is_time()? && self.storage.at_once::<io::Result<_>>(attempt)?))
+            .await
+    }
+
+    fn points_to_manual(&self) -> anyhow::Result<bool> {
+        Ok(self.status()?.problems.iter().any(|text| text.contains("backup.md#damaged-backups")))
+    }
+
+    async fn follow_manual(&self) -> anyhow::Result<()> {
+        tell(&self.status()?);
+        say("the group's directories are removed from the repository");
+        let is_idle = || Ok(!is_running(&self.stage.cluster, WRITERS)?);
+        self.once("a moment without a writer", is_idle, || files::remove_stanza(&self.storage.contents()))
+            .await
     }
 
     async fn swap(&mut self, form: Form) -> anyhow::Result<()> {
@@ -114,19 +160,13 @@ impl Run {
     /// No command gets over that. The status has to name the section of the manual, which is then followed.
     async fn lose_info(&mut self, harm: Harm, form: Form) -> anyhow::Result<()> {
         self.harm_file(harm, Part::Info, form).await?;
-        REPORTING
-            .until_true("the status points to the manual", async || {
-                Ok(self.status()?.problems.iter().any(|text| text.contains("backup.md#damaged-backups")))
-            })
-            .await?;
-        tell(&self.status()?);
-        say("the group's directories are removed from the repository");
-        Ok(self.storage.at_once(|| files::remove_stanza(&self.storage.contents()))?)
+        REPORTING.until_true(POINTS_TO_MANUAL, async || self.points_to_manual()).await?;
+        self.follow_manual().await
     }
 
     /// A backup or an expiry that is under way would write the info files again.
     fn harm_if_idle(&self, harm: Harm, part: Part, form: Form) -> anyhow::Result<bool> {
-        if is_backing_up(&self.stage.cluster)? {
+        if is_running(&self.stage.cluster, &["backup", "expire"])? {
             return Ok(false);
         }
         let contents = self.storage.contents();
@@ -248,12 +288,12 @@ impl Run {
     }
 }
 
-/// Whether pgBackRest takes or expires a backup, with a configuration file of this cluster.
-fn is_backing_up(cluster: &Cluster) -> std::io::Result<bool> {
+/// Whether pgBackRest runs one of these commands, with a configuration file of this cluster.
+fn is_running(cluster: &Cluster, commands: &[&str]) -> io::Result<bool> {
     let option = format!("--config={}/", cluster.run_dir().path().display());
     for process in fs::read_dir("/proc")? {
         let line = fs::read_to_string(process?.path().join("cmdline")).unwrap_or_default();
-        if line.contains(&option) && line.split('\0').any(|word| matches!(word, "backup" | "expire")) {
+        if line.contains(&option) && line.split('\0').any(|word| commands.contains(&word)) {
             return Ok(true);
         }
     }
