@@ -129,8 +129,11 @@ impl Agent {
     /// What keeps this instance from its work, the most urgent first.
     pub(super) fn hindrances(&self) -> Vec<Hindrance> {
         let (decisions, postgres) = (&self.decisions, &self.postgres);
-        if let Some(blocked) = postgres.blocked(decisions) {
-            return vec![blocked];
+        match postgres.blocked(decisions) {
+            // It has put that database there itself, and the log does not know it yet.
+            Some(Hindrance::OtherDatabase { .. }) if self.duty_needs_directory() => {}
+            Some(blocked) => return vec![blocked],
+            None => {}
         }
         let locked_out = postgres.seen().locked_out.clone().map(|why| Hindrance::LockedOut { why });
         let mut hindrances = match decisions.own_epoch() {

@@ -2,6 +2,7 @@
 
 use super::*;
 use regent_core::agent::Job;
+use regent_core::fitness::in_words;
 use regent_core::log::repair::{Database, Outcome, Plan, Progress, Request, Stage, Step};
 use regent_core::log::review::{Consent, Difference, Review};
 use regent_core::postgres::recovered::{ArchiveEnd, Live, Wal};
@@ -177,6 +178,24 @@ fn a_source_does_not_follow_the_old_primary_whatever_a_lagging_witness_says() {
     let (mut agent, _) = Agent::new(identity("b", &known), Some(agent.durable().clone()), Time::ZERO);
     agent.step(knows(&logged(&with_database())), Time::ZERO);
     assert_eq!(starts(&agent.step(stopped(), Time::ZERO)), None);
+}
+
+#[test]
+fn nobody_is_advised_to_move_the_database_aside_that_a_restore_has_just_installed() {
+    for (name, state, is_advised) in
+        [("b", sealed(), false), ("c", sealed(), true), ("b", with_database(), true)]
+    {
+        let mut agent = agent_in(name, &logged(&state));
+        agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
+        let other = Observation { role: Role::Stopped, system_id: Some(8), ..Observation::default() };
+        let effects = agent.step(agent::Event::Observed(other), Time::ZERO + agent::REPORT_INTERVAL);
+        let troubles = in_words(&reports(&effects).next().expect("a report is due").troubles);
+        assert_eq!(
+            (troubles.contains("move it aside"), starts(&effects)),
+            (is_advised, None),
+            "{name}: {troubles}"
+        );
+    }
 }
 
 #[test]
