@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, InitializeError, RaftError};
 use regent_core::log::command::Command;
-use regent_core::log::state::{Applied, Rejected};
+use regent_core::log::state::{Applied, Group, Rejected};
 use regent_proto::lock::Lock;
 use regent_proto::transport::Dialer;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
 
 use super::durable::Durable;
@@ -78,6 +78,8 @@ pub struct Raft {
     leadership: watch::Receiver<Leadership>,
     writer: Writer,
     writer_thread: Arc<Mutex<Option<JoinHandle<()>>>>,
+    /// Keeps steps of an electorate and requests for one from being under way at once.
+    electorates: Arc<RwLock<()>>,
     #[cfg(test)]
     pub(super) cut: super::tests::Cut,
 }
@@ -143,6 +145,7 @@ impl Raft {
             replicated,
             writer: disk.writer,
             writer_thread: Arc::new(Mutex::new(Some(disk.thread))),
+            electorates: Arc::default(),
             #[cfg(test)]
             cut: peers.cut,
         })
@@ -190,16 +193,42 @@ impl Raft {
         }
         self.check_level(&command)?;
         let deadline = Instant::now() + patience;
+        let written = async {
+            // See "The electorate changes by one witness" in `docs/internals/protocol/log.md`.
+            let (_alone, _shared);
+            match &command {
+                Command::SetDesiredElectorate { .. } => _alone = self.electorates.write().await,
+                Command::Record { certificate, electorate: Some(_), .. } => {
+                    _shared = self.electorates.read().await;
+                    let state = &self.replicated.borrow().state;
+                    if let Err(stale) =
+                        state.group(certificate.group()).and_then(Group::expect_change_of_electorate)
+                    {
+                        return Ok(Err(stale));
+                    }
+                }
+                _ => {}
+            }
+            self.write(&command, patience, deadline).await
+        };
+        tokio::time::timeout_at(deadline, written)
+            .await
+            .unwrap_or(Err(ProposeError::Undecided { waited: patience }))
+    }
+
+    async fn write(
+        &self,
+        command: &Command,
+        patience: Duration,
+        deadline: Instant,
+    ) -> Result<Result<Applied, Rejected>, ProposeError> {
         loop {
-            let write = self.library.client_write(Proposal(command.clone()));
-            let written = tokio::time::timeout_at(deadline, write).await;
-            let forward = match written {
-                Err(_) => return Err(ProposeError::Undecided { waited: patience }),
+            let forward = match self.library.client_write(Proposal(command.clone())).await {
                 // A command always has an outcome. Without one, it is unknown what happened.
-                Ok(Ok(answer)) => return answer.data.ok_or(ProposeError::Undecided { waited: patience }),
-                Ok(Err(RaftError::Fatal(e))) => return Err(ProposeError::Stopped(e.to_string())),
-                Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => forward,
-                Ok(Err(RaftError::APIError(_))) => {
+                Ok(answer) => return answer.data.ok_or(ProposeError::Undecided { waited: patience }),
+                Err(RaftError::Fatal(e)) => return Err(ProposeError::Stopped(e.to_string())),
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => forward,
+                Err(RaftError::APIError(_)) => {
                     return Err(ProposeError::Undecided {
                         waited: patience.saturating_sub(deadline - Instant::now()),
                     });

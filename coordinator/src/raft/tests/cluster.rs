@@ -465,3 +465,45 @@ async fn a_region_that_answers_is_given_up_only_to_complete_a_pledge() {
     assert_eq!(survivor.abandon(&lost).await.unwrap().map(|generation| generation.number), Some(1));
     assert_eq!(cluster.leader(Some(1)).await, 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_planned_step_does_not_undo_a_confirmed_electorate() {
+    use crate::watch::testing::{certificate, group};
+    use regent_core::log::command::{Instance, Terms};
+    use regent_core::majority::quorum::Electorate;
+
+    for is_step_first in [false, true] {
+        let (cluster, leader) = Cluster::of(1).await;
+        let raft = cluster.node(leader);
+        let (one, two) = (Electorate::from([NodeId(1)]), Electorate::from([NodeId(1), NodeId(2)]));
+        let wish = |electorate| Command::SetDesiredElectorate { group: group(), electorate };
+        let at =
+            Instance { region: "r".parse().unwrap(), address: "b:5432".to_owned(), tags: Default::default() };
+        for command in [
+            set_node(1),
+            set_node(2),
+            Command::CreateGroup {
+                group: group(),
+                terms: Terms::default(),
+                electorate: one.clone(),
+                first: None,
+            },
+            Command::Register { group: group(), instance: "b".parse().unwrap(), at },
+            Command::Begin { group: group(), primary: "b".parse().unwrap(), at_unix_ms: 0 },
+            wish(two.clone()),
+        ] {
+            raft.propose(command, PATIENCE).await.unwrap().unwrap();
+        }
+        let certificate = certificate(&raft.state().borrow().state, 2);
+        let step =
+            Command::Record { certificate, electorate: Some(two), positions: BTreeMap::new(), at_unix_ms: 0 };
+        let withdrawal = wish(one.clone());
+        let (first, second) = if is_step_first { (step, withdrawal) } else { (withdrawal, step) };
+
+        let (first, second) =
+            tokio::join!(biased; raft.propose(first, PATIENCE), raft.propose(second, PATIENCE));
+        let known = raft.state().borrow().state.group(&group()).unwrap().clone();
+        assert_eq!(known.desired_electorate.unwrap_or(known.electorate), one, "{first:?} {second:?}");
+        assert_eq!((first.unwrap().is_ok(), second.unwrap().is_ok()), (true, is_step_first));
+    }
+}

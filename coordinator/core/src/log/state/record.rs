@@ -10,6 +10,18 @@ use crate::mutant::{self, Mutant};
 use std::collections::BTreeMap;
 
 impl Group {
+    /// For the leader, before it proposes a step of the electorate. The log would take one that nobody wants any more.
+    pub fn expect_change_of_electorate(&self) -> Result<(), Rejected> {
+        if self.desired_electorate.is_some() {
+            return Ok(());
+        }
+        Err(Rejected::Stale {
+            group: self.name.clone(),
+            expected: format!("{} with the same electorate", self.epoch.next()),
+            got: "a change that was withdrawn".to_owned(),
+        })
+    }
+
     pub(super) fn record(
         &mut self,
         certificate: &Certificate,
