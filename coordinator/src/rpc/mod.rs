@@ -72,6 +72,9 @@ const MAX_REQUEST: usize = 256 << 10;
 const MAX_UNION_REQUEST: usize = 3 << 20;
 /// The most calls and streams on one connection.
 const MAX_STREAMS: u32 = 4_096;
+/// Room for a request in each of them. h2 counts an unread small frame as 256 bytes, and ends the connection when these
+/// take half of the window.
+const CONNECTION_WINDOW: u32 = 2 * 256 * MAX_STREAMS;
 /// The time limit of a call that has no deadline.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The longest time limit, whatever the caller asks for. A restart can take as long: PostgreSQL makes a
@@ -210,6 +213,7 @@ fn server() -> Server {
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))
         .max_concurrent_streams(MAX_STREAMS)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_max_header_list_size(16 << 10)
         .http2_max_pending_accept_reset_streams(Some(256))
         .http2_max_local_error_reset_streams(Some(256))

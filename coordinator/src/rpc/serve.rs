@@ -24,8 +24,7 @@ const HANDSHAKES: usize = 1_024;
 /// A connection of a client ends after this time, as soon as it has no call. So forgotten ones take no places. A
 /// client opens another one for its next call.
 const AGE: Duration = Duration::from_secs(600);
-/// The bytes that a client may send before the node has read them: its requests are small. This bounds the memory
-/// for bodies that never end.
+/// The bytes that a client may send in one call before the node has read them: its requests are small.
 const WINDOW: u32 = 64 << 10;
 /// Added to the longest time limit of a call. A request whose body has not ended by then is given up, and all others
 /// have ended by themselves.
@@ -57,11 +56,7 @@ impl Drop for Apart {
 
 /// The limits for callers that are neither nodes nor agents.
 pub fn limited(server: Server) -> Server {
-    server
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(WINDOW)
-        .max_connection_age(AGE)
-        .timeout(MOST_PATIENCE + MARGIN)
+    server.initial_stream_window_size(WINDOW).max_connection_age(AGE).timeout(MOST_PATIENCE + MARGIN)
 }
 
 /// Serves until `end`, and then until the connections have ended.

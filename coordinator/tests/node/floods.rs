@@ -171,6 +171,17 @@ async fn silent_callers_keep_nobody_out() {
     site.expect_service().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_calls_on_one_connection_is_answered() {
+    let cluster = Cluster::start().await;
+    let dialer = cluster.dialer("admin/alice");
+    let channel = eventually("a connection", || connect(&dialer, &cluster.nodes[0])).await;
+    let call = |_| async { AdminClient::new(channel.clone()).list_groups(ListGroupsRequest {}).await.err() };
+    eventually("a first answer", || async { call(0).await.is_none().then_some(()) }).await;
+    let errors: Vec<Status> = join_all((0..2_000).map(call)).await.into_iter().flatten().collect();
+    assert!(errors.is_empty(), "{} calls failed, such as: {}", errors.len(), errors[0]);
+}
+
 /// A call with a body that never ends.
 async fn call_without_end(channel: Channel) -> Status {
     let mut grpc = tonic::client::Grpc::new(channel);
