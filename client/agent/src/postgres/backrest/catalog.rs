@@ -48,7 +48,7 @@ impl Catalog {
         if status["code"].as_u64().is_some_and(|code| code > 3) {
             // The second line has the cause. Further ones may quote a request.
             let lines = status["message"].as_str().unwrap_or_default().lines();
-            let why = lines.take(2).map(str::trim).collect::<Vec<_>>().join(" ");
+            let why = lines.take(2).map(super::brief).collect::<Vec<_>>().join(" ");
             return Err(format!("pgBackRest cannot read repo{repository}: {why}{}", super::SEE_DAMAGE));
         }
         Catalog::read(stanza, repository).ok_or_else(|| {
@@ -207,6 +207,15 @@ mod tests {
             archived(&listing.join("\n")),
             ["000000010000000000000001", "00000002.history"].map(String::from).into()
         );
+    }
+
+    #[test]
+    fn the_advice_fits_into_the_status_however_much_of_a_damaged_file_is_quoted() {
+        let message = format!("[FormatError] {0}\n  FormatError: invalid JSON value '{0}'", "ä".repeat(900));
+        let json = serde_json::json!([{"repo": [{"status": {"code": 99, "message": message}}]}]);
+        let problem = format!("backups fail: {}", Catalog::parse(&json.to_string(), 1).unwrap_err());
+        assert!(problem.len() <= regent_proto::convert::MAX_TEXT, "{problem}");
+        assert!(problem.contains("invalid JSON value") && problem.ends_with("#damaged-backups"), "{problem}");
     }
 
     #[test]

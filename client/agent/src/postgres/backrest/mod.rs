@@ -29,6 +29,8 @@ const SEE_DAMAGE: &str = ". If its info files are lost or damaged, see docs/back
 const EARLY_LABEL: &str = "is not later than latest";
 const EASTERNMOST: &str = "UTC-14";
 const MOST_WARNINGS: usize = 20;
+/// pgBackRest may quote a damaged file. Two lines of so many bytes leave room for the advice in a problem of the status.
+const LONGEST_LINE: usize = 400;
 /// The first release of pgBackRest for each of the later versions of PostgreSQL.
 const FIRST_RELEASES: [(u32, [u32; 3]); 3] = [(16, [2, 46, 0]), (17, [2, 53, 1]), (18, [2, 55, 0])];
 
@@ -253,6 +255,12 @@ pub(super) async fn run(tool: Tool) -> Result<String, PostgresError> {
     Box::pin(tool.run()).await.map(|said| said.stdout).map_err(explained)
 }
 
+fn brief(line: &str) -> String {
+    let line = line.trim();
+    let (kept, rest) = line.split_at(line.floor_char_boundary(LONGEST_LINE));
+    format!("{kept}{}", if rest.is_empty() { "" } else { "..." })
+}
+
 /// An error has only its first line, because the others may quote a request.
 fn explained(error: PostgresError) -> PostgresError {
     match error {
@@ -261,7 +269,7 @@ fn explained(error: PostgresError) -> PostgresError {
                 .lines()
                 .find_map(|line| line.split_once("ERROR: "))
                 .map_or(status.as_str(), |(_, why)| why);
-            PostgresError::Backup(format!("pgBackRest failed: {why}"))
+            PostgresError::Backup(format!("pgBackRest failed: {}", brief(why)))
         }
         PostgresError::Spawn { source, .. } => {
             PostgresError::Backup(format!("cannot run {PROGRAM}: {source}. Install it on this host"))
