@@ -29,8 +29,7 @@ pub async fn rebuild(cluster: &mut Cluster) -> anyhow::Result<usize> {
     WAIT.until("creating the group", async || admin.create_group(Some(TTL)).await).await?;
     cluster.until("the standby streams", WAIT.limit, |view| view.is_led() && view.streaming == 1).await?;
     // No standby can copy a database with a damaged page, and the command waits for them.
-    // During a drill, three clusters share the machine, and a rebuild can take over a minute.
-    let line = format!("restore {GROUP} --allow other-database --yes --wait 150s");
+    let line = format!("restore {GROUP} --allow other-database --yes --wait 60s");
     Running::start(cluster, 0, &words(&line))?.succeed().await?;
     admin.view().await?.primary.context("the rebuilt group has no primary")
 }
