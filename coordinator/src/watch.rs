@@ -294,11 +294,11 @@ pub(crate) mod testing {
     pub fn certificate(state: &State, epoch: u64) -> Certificate {
         let known = state.group(&group()).unwrap();
         let named = InstanceName::new(if epoch.is_multiple_of(2) { "b" } else { "a" }).unwrap();
-        let vote = Vote {
+        let vote = |witness: &NodeId| Vote {
             group: group(),
-            witness: NodeId(1),
+            witness: *witness,
             floor: Epoch(epoch),
-            named,
+            named: named.clone(),
             since: Epoch(epoch),
             rest: Vec::new(),
             seq: None,
@@ -309,7 +309,7 @@ pub(crate) mod testing {
             configuration: None,
             reason: Reason::Silent,
         };
-        Certificate::new(vec![vote]).unwrap()
+        Certificate::new(known.electorate.iter().map(vote).collect()).unwrap()
     }
 
     pub fn record(state: &mut State, epoch: u64) {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, InitializeError, RaftError};
+use regent_core::ids::GroupName;
 use regent_core::log::command::Command;
-use regent_core::log::state::{Applied, Group, Rejected};
+use regent_core::log::state::{Applied, Group, RecoveryStep, Rejected};
 use regent_proto::lock::Lock;
 use regent_proto::transport::Dialer;
 use tokio::sync::{RwLock, watch};
@@ -78,8 +79,7 @@ pub struct Raft {
     leadership: watch::Receiver<Leadership>,
     writer: Writer,
     writer_thread: Arc<Mutex<Option<JoinHandle<()>>>>,
-    /// Keeps steps of an electorate and requests for one from being under way at once.
-    electorates: Arc<RwLock<()>>,
+    electorates: Arc<Mutex<BTreeMap<GroupName, Weak<RwLock<()>>>>>,
     #[cfg(test)]
     pub(super) cut: super::tests::Cut,
 }
@@ -197,9 +197,12 @@ impl Raft {
             // See "The electorate changes by one witness" in `docs/internals/protocol/log.md`.
             let (_alone, _shared);
             match &command {
-                Command::SetDesiredElectorate { .. } => _alone = self.electorates.write().await,
+                Command::SetDesiredElectorate { group, .. }
+                | Command::Recover { group, step: RecoveryStep::Layout { .. } } => {
+                    _alone = self.electorate_lock(group).write_owned().await;
+                }
                 Command::Record { certificate, electorate: Some(_), .. } => {
-                    _shared = self.electorates.read().await;
+                    _shared = self.electorate_lock(certificate.group()).read_owned().await;
                     let state = &self.replicated.borrow().state;
                     if let Err(stale) =
                         state.group(certificate.group()).and_then(Group::expect_change_of_electorate)
@@ -214,6 +217,15 @@ impl Raft {
         tokio::time::timeout_at(deadline, written)
             .await
             .unwrap_or(Err(ProposeError::Undecided { waited: patience }))
+    }
+
+    /// Keeps steps of a group's electorate and requests for one from being under way at once.
+    fn electorate_lock(&self, group: &GroupName) -> Arc<RwLock<()>> {
+        let mut locks = self.electorates.locked();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(group).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(group.clone(), Arc::downgrade(&lock));
+        lock
     }
 
     async fn write(

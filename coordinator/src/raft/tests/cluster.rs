@@ -470,40 +470,64 @@ async fn a_region_that_answers_is_given_up_only_to_complete_a_pledge() {
 async fn a_planned_step_does_not_undo_a_confirmed_electorate() {
     use crate::watch::testing::{certificate, group};
     use regent_core::log::command::{Instance, Terms};
+    use regent_core::log::state::RecoveryStep;
     use regent_core::majority::quorum::Electorate;
 
-    for is_step_first in [false, true] {
+    for (is_step_first, is_by_layout) in [(false, false), (true, false), (false, true), (true, true)] {
         let (cluster, leader) = Cluster::of(1).await;
         let raft = cluster.node(leader);
         let (one, two) = (Electorate::from([NodeId(1)]), Electorate::from([NodeId(1), NodeId(2)]));
+        let (present, wanted) = if is_by_layout { (two, one) } else { (one, two) };
+        let layout = |is_two_regions| Command::Recover {
+            group: group(),
+            step: RecoveryStep::Layout { is_two_regions },
+        };
+        let south = Node { region: "south".parse().unwrap(), address: "10.0.0.2:1".to_owned() };
         let wish = |electorate| Command::SetDesiredElectorate { group: group(), electorate };
         let at =
             Instance { region: "r".parse().unwrap(), address: "b:5432".to_owned(), tags: Default::default() };
         for command in [
             set_node(1),
-            set_node(2),
+            Command::SetNode { id: NodeId(2), node: south },
             Command::CreateGroup {
                 group: group(),
                 terms: Terms::default(),
-                electorate: one.clone(),
+                electorate: present.clone(),
                 first: None,
             },
             Command::Register { group: group(), instance: "b".parse().unwrap(), at },
             Command::Begin { group: group(), primary: "b".parse().unwrap(), at_unix_ms: 0 },
-            wish(two.clone()),
+            layout(is_by_layout),
+            wish(wanted.clone()),
         ] {
             raft.propose(command, PATIENCE).await.unwrap().unwrap();
         }
         let certificate = certificate(&raft.state().borrow().state, 2);
-        let step =
-            Command::Record { certificate, electorate: Some(two), positions: BTreeMap::new(), at_unix_ms: 0 };
-        let withdrawal = wish(one.clone());
+        let step = Command::Record {
+            certificate,
+            electorate: Some(wanted),
+            positions: BTreeMap::new(),
+            at_unix_ms: 0,
+        };
+        let withdrawal = if is_by_layout { layout(false) } else { wish(present.clone()) };
         let (first, second) = if is_step_first { (step, withdrawal) } else { (withdrawal, step) };
 
         let (first, second) =
             tokio::join!(biased; raft.propose(first, PATIENCE), raft.propose(second, PATIENCE));
         let known = raft.state().borrow().state.group(&group()).unwrap().clone();
-        assert_eq!(known.desired_electorate.unwrap_or(known.electorate), one, "{first:?} {second:?}");
+        assert_eq!(known.desired_electorate.unwrap_or(known.electorate), present, "{first:?} {second:?}");
         assert_eq!((first.unwrap().is_ok(), second.unwrap().is_ok()), (true, is_step_first));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_an_electorate_does_not_wait_for_that_of_another_group() {
+    let (cluster, leader) = Cluster::of(1).await;
+    let wish = |group: &str| {
+        let (group, electorate) = (group.parse().unwrap(), [NodeId(1)].into());
+        cluster.node(leader).propose(Command::SetDesiredElectorate { group, electorate }, PATIENCE)
+    };
+    let mut unfinished = std::pin::pin!(wish("orders"));
+    unfinished.as_mut().now_or_never();
+    wish("billing").await.expect("the log answers").expect_err("there is no such group");
 }
